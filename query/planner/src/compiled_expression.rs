@@ -14,9 +14,7 @@ use datafusion::{
 };
 use hypertide_runtime::{Error, worker_pool::WorkerPool};
 use hypertide_sql::{
-    binder::tree::{
-        BoundQuery, ColumnSource, Relation, Scalar, ScalarKind, SessionValue, TableScan,
-    },
+    binder::tree::{BoundQuery, Relation, Scalar, ScalarKind, SessionValue, TableScan},
     lower::{ExpressionInput, OpenExpression, RowExpressions},
     parser::limits::check_columns,
     pg_types::text_output::TextStyle,
@@ -200,7 +198,7 @@ impl CompiledQuery {
             fields.push(column.pg_type.field(&column.name, output.expr.data_type(&output.schema)?));
             outputs.push(output);
         }
-        let columns = Arc::new(ColumnSource::attach(Schema::new(fields), &query.sources));
+        let columns = Arc::new(query.result_schema(fields));
         Ok(Some(Self { conditions, outputs, columns }))
     }
 

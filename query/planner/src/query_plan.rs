@@ -15,7 +15,7 @@ use datafusion::{
 use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::tree::{BoundQuery, ColumnSource, OutputColumn},
+    binder::tree::{BoundQuery, OutputColumn},
     lower::{Environment, LoweredQuery, Strictness, lower_query},
     parser::limits::check_columns,
     pg_types::pg_type::PgType,
@@ -279,7 +279,7 @@ pub(super) fn result_columns(query: &BoundQuery, plan: &LogicalPlan) -> SchemaRe
         column.pg_type.field(&column.name, planned.data_type().clone())
     };
     let fields = query.output.iter().zip(planned).map(field);
-    Arc::new(ColumnSource::attach(Schema::new(fields.collect::<Vec<_>>()), &query.sources))
+    Arc::new(query.result_schema(fields.collect()))
 }
 
 /// Gives the columns of a stream their names and types.

@@ -96,7 +96,7 @@ pub(super) fn columns_of(
             .and_then(|own| frame.snapshot.image.catalog.column_domain(own.oid));
     }
     check_schema(&columns)?;
-    if query.loses_domain {
+    if !query.lost_domains.is_empty() {
         frame.warn(lost_domain_warning("a new column"));
     }
     Ok(columns)

@@ -53,7 +53,7 @@ pub(super) async fn define_query(
     let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
     let text = view_query::qualify_literals(image, &frame.path, &text)?;
     match_catalog_columns(&view_query::parse_query(&text)?, columns, &mut bound.output);
-    if bound.loses_domain {
+    if !bound.lost_domains.is_empty() {
         frame.warn(hypertide_sql::binder::lost_domain_warning("a new column"));
     }
     let columns = column_names(&bound.output, columns)?.into_iter().zip(&bound.output);

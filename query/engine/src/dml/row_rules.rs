@@ -90,8 +90,7 @@ pub(crate) async fn warn_of_replaced_values(
         }
         match evaluate(frame, table, RuleKind::Domain(at), &given.new).await {
             Ok(_) => {}
-            // Wrong data, a violated constraint, or an exception of a function in a check.
-            Err(error) if matches!(error.state.0.get(..2), Some("22" | "23" | "P0")) => {
+            Err(error) if is_refusal_by_domain(&error) => {
                 frame.warn(format!(
                     "the domain of column \"{}\" is checked only after the BEFORE triggers; before them: {}",
                     column.name, error.message
@@ -101,6 +100,11 @@ pub(crate) async fn warn_of_replaced_values(
         }
     }
     Ok(())
+}
+
+/// Returns true for wrong data, a violated constraint, or an exception of a function in a check.
+pub(crate) fn is_refusal_by_domain(error: &Error) -> bool {
+    matches!(error.state.0.get(..2), Some("22" | "23" | "P0"))
 }
 
 async fn evaluate(

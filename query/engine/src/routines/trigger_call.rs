@@ -5,12 +5,14 @@ use std::sync::Arc;
 use arrow::array::{
     Int32Array, ListBuilder, RecordBatch, RecordBatchOptions, StringBuilder, UInt32Array,
 };
+use hypertide_meta::catalog::Relation;
 use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     functions::io::assign,
     pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, time_zone::Zone},
 };
+use hypertide_system_catalog::columns::column_domains;
 use hypertide_system_catalog::user_types::{UserTypes, read_labels};
 
 use super::{
@@ -134,7 +136,9 @@ impl<'a> TableRows<'a> {
             };
             Ok((column.name.clone(), value))
         });
+        let domains = column_domains(Relation::Table(self.table)).into_iter().enumerate();
         Ok(RoutineValue::Record(RecordValue {
+            domains: domains.filter_map(|(at, domain)| Some((at, domain?))).collect(),
             fields: fields.collect::<Result<_, Error>>()?,
             is_null: row.is_none(),
         }))

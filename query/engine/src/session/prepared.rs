@@ -1,13 +1,16 @@
 //! A statement between its preparation and its executions.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use hypertide_runtime::{Error, statistics::PlanCounts};
 use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
-use super::{compiled, plan_query::prepared_literals::PreparedLiterals};
+use super::{Session, compiled, plan_query::prepared_literals::PreparedLiterals};
 
 /// A parsed and planned statement.
 #[derive(Clone, Debug)]
@@ -28,6 +31,8 @@ pub struct Prepared {
     pub plans: Option<Arc<PlanCounts>>,
     /// The conditions under which the literals of a statement with a name were first read.
     pub literals: Option<Arc<PreparedLiterals>>,
+    /// True once [`Session::warn_of_new_modifier`] has warned.
+    pub has_warned_of_modifier: Arc<AtomicBool>,
     /// Accounts for the memory of the parsed statement.
     pub _memory: Arc<MemoryReservation>,
 }
@@ -53,6 +58,24 @@ impl Prepared {
         match announced.map(column).eq(result.fields().iter().map(column)) {
             true => Ok(()),
             false => Err(Error::of("0A000", Self::RESULT_CHANGED)),
+        }
+    }
+}
+
+impl Session {
+    /// Warns once if a column of a result has another length or precision than its statement has announced.
+    pub fn warn_of_new_modifier(&self, prepared: &Prepared, result: &SchemaRef) {
+        let announced = prepared.columns.iter().flat_map(|columns| columns.fields());
+        let modifier = |field: &FieldRef| PgType::of_arrow_field(field).modifier;
+        if let Some((_, new)) = announced
+            .zip(result.fields())
+            .find(|(old, new)| old != new && modifier(old) != modifier(new))
+            && !prepared.has_warned_of_modifier.swap(true, Ordering::Relaxed)
+        {
+            self.waiter.warn_once(format!(
+                "column \"{}\" has another length or precision than when its statement was prepared",
+                new.name()
+            ));
         }
     }
 }

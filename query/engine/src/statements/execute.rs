@@ -118,6 +118,7 @@ impl Session {
             parameter_domains: Vec::new(),
             plans: None,
             literals: None,
+            has_warned_of_modifier: Arc::default(),
             _memory: Arc::new(memory),
         })
     }
@@ -186,6 +187,7 @@ impl Session {
             parameter_domains: Vec::new(),
             plans: None,
             literals: None,
+            has_warned_of_modifier: Arc::default(),
             _memory: memory,
         })
     }

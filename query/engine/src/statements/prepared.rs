@@ -60,6 +60,7 @@ pub(crate) async fn prepare(
         parameter_domains,
         plans: None,
         literals: None,
+        has_warned_of_modifier: Arc::default(),
         _memory: memory,
     };
     if !mentions_password(text) {
@@ -154,11 +155,15 @@ pub(crate) async fn execute(
     let reply = Box::pin(run::run(session, &prepared, values)).await?;
     if let Reply::Rows { schema, .. } = &reply
         && prepared.columns.is_some()
-        && prepared.check_result(schema).is_err()
     {
-        let message =
-            format_args!("statement \"{name}\" returns other columns than when it was prepared");
-        session.notice("WARNING", "01000", message);
+        if prepared.check_result(schema).is_ok() {
+            session.warn_of_new_modifier(&prepared, schema);
+        } else {
+            let message = format_args!(
+                "statement \"{name}\" returns other columns than when it was prepared"
+            );
+            session.notice("WARNING", "01000", message);
+        }
     }
     Ok(reply)
 }

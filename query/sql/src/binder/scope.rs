@@ -50,6 +50,8 @@ pub(super) struct ItemDefinition {
     pub(super) name: String,
     /// Positions of the primary key among the columns of the item; empty if there is none.
     pub(super) primary_key: Vec<usize>,
+    /// True for a subquery that selects columns of the table.
+    pub(super) is_subquery: bool,
     /// True if the columns are all those of a table's rows, so that these have a `ctid`.
     pub(super) has_addresses: bool,
     /// The value of `xmax`, which only RETURNING of an INSERT can read.
@@ -62,6 +64,7 @@ impl ItemDefinition {
             schema: table.schema.clone(),
             name: table.name.clone(),
             primary_key: table.primary_key.clone(),
+            is_subquery: false,
             has_addresses: false,
             xmax: None,
         }

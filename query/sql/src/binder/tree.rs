@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 
-pub use self::column_source::ColumnSource;
+pub use self::column_source::{ColumnSource, result_domains};
 pub use self::gap_fill::{BucketRange, FillMethod, FillRule, FilledColumn, GapFill, RangeEnd};
 use super::schema::TableDefinition;
 use crate::pg_types::{catalog::Procedure, pg_type::PgType};
@@ -46,8 +46,8 @@ pub struct BoundQuery {
     pub sources: Vec<Option<ColumnSource>>,
     /// The domains of the columns that have one, by position.
     pub domains: BTreeMap<usize, PgType>,
-    /// True if other columns may have a domain in PostgreSQL.
-    pub loses_domain: bool,
+    /// Positions of the other columns that may have a domain in PostgreSQL.
+    pub lost_domains: Vec<usize>,
 }
 
 impl BoundQuery {
@@ -60,7 +60,7 @@ impl BoundQuery {
             parameters: Vec::new(),
             sources: Vec::new(),
             domains: BTreeMap::new(),
-            loses_domain: false,
+            lost_domains: Vec::new(),
         }
     }
 }

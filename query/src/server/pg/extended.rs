@@ -207,6 +207,7 @@ impl Connection {
     fn cursor(&self, portal: &Portal, reply: Reply) -> Result<Result<Cursor, Reply>, Error> {
         let Reply::Rows { schema, stream, tag, counted } = reply else { return Ok(Err(reply)) };
         portal.statement.check_result(&schema)?;
+        self.session.warn_of_new_modifier(&portal.statement, &schema);
         let types = result_types(&schema, &portal.results)?;
         Ok(Ok(Cursor::new(stream, types, self.session.settings().text_style(), (tag, counted))))
     }

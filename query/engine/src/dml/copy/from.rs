@@ -267,6 +267,11 @@ impl CopyIn {
     /// Parses the remaining data and finishes the write; returns the number of rows.
     pub(crate) async fn finish(mut self, session: &mut Session) -> Result<u64, Error> {
         self.read(true).await?;
+        if let Some(Input::Lines(rows)) = &self.input
+            && let Some(warning) = rows.line_end_warning()
+        {
+            session.notice("WARNING", "01000", warning);
+        }
         let hash = self.content.digest128();
         let identified = self.identified.map(|writes| writes.with_statement(hash));
         self.loaded.end_write(session, self.writer, self.count, identified).await

@@ -67,6 +67,10 @@ pub(crate) struct Rows {
     rows: usize,
     /// True if lines end in CR, false if they end in LF or CRLF; `None` until the first line end has decided it.
     lines_end_in_cr: Option<bool>,
+    /// Length of the first line end, in bytes.
+    line_end_bytes: Option<usize>,
+    /// The first line that ends in LF among lines with CRLF, or the reverse.
+    first_mixed_line: Option<u64>,
     header_seen: bool,
     ended: bool,
 }
@@ -131,6 +135,8 @@ impl Rows {
             wanted: BLOCK_BYTES,
             line: 0,
             lines_end_in_cr: None,
+            line_end_bytes: None,
+            first_mixed_line: None,
             rows: 0,
             ended: false,
         })
@@ -198,6 +204,12 @@ impl Rows {
         self.rows
     }
 
+    /// Returns a warning if the data mixes LF and CRLF, which PostgreSQL refuses.
+    pub(crate) fn line_end_warning(&self) -> Option<String> {
+        let line = self.first_mixed_line?;
+        Some(format!("the data of COPY mixes LF and CRLF from line {line} on; both end a line"))
+    }
+
     /// Returns the rows parsed so far, as columns in the order of the data.
     pub(crate) fn take(&mut self) -> Vec<ArrayRef> {
         self.rows = 0;
@@ -233,6 +245,9 @@ impl Rows {
             _ => (false, 1),
         };
         if *self.lines_end_in_cr.get_or_insert(is_cr) == is_cr {
+            if *self.line_end_bytes.get_or_insert(length) != length {
+                self.first_mixed_line.get_or_insert(self.line + 1);
+            }
             return Ok(Some(Cut { row, next: at + length, plain }));
         }
         let (name, escape) =

@@ -10,6 +10,7 @@ use arrow::{
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{
+    binder::lost_domain_warning,
     parser::plpgsql::tree::{Sql, VariableId, VariablePath},
     pg_types::{
         catalog::{catalog, format_type},
@@ -18,6 +19,7 @@ use hypertide_sql::{
 };
 
 use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, row_text::split_row};
+use crate::dml::row_rules::is_refusal_by_domain;
 use crate::session::routines::{
     lock,
     simple_expression::SimpleExpression,
@@ -129,10 +131,39 @@ impl Interpreter<'_> {
         let RoutineValue::Record(mut record) = self.value_of(target.variable).clone() else {
             unreachable!("it has the field")
         };
-        record.fields.iter_mut().find(|(name, _)| name == field).expect("it has the field").1 =
-            value;
+        let mut fields = record.fields.iter_mut().enumerate();
+        let (at, (_, place)) =
+            fields.find(|(_, (name, _))| name == field).expect("it has the field");
+        if let Some(domain) = record.domains.get(&at).filter(|domain| **domain != pg_type) {
+            Box::pin(self.warn_of_refused_field(field, value.clone(), *domain)).await?;
+        }
+        *place = value;
         record.is_null = false;
         self.store(target.variable, RoutineValue::Record(record))
+    }
+
+    /// Warns if a field of a `record` variable gets a value that its domain refuses. PostgreSQL gives an error.
+    async fn warn_of_refused_field(
+        &mut self,
+        field: &str,
+        value: RoutineValue,
+        domain: PgType,
+    ) -> Result<(), Error> {
+        if domain == PgType::UNKNOWN {
+            let reader = format!("field \"{field}\" of a record");
+            self.session.waiter.warn_once(lost_domain_warning(&reader));
+            return Ok(());
+        }
+        match self.convert(value, domain).await {
+            Err(error) if is_refusal_by_domain(&error) => {
+                self.session.waiter.warn_once(format!(
+                    "field \"{field}\" of a record is checked only when it is stored; now: {}",
+                    error.message
+                ));
+                Ok(())
+            }
+            other => other.map(drop),
+        }
     }
 
     /// Assigns a row to one record, or its columns to as many variables. Those that are left over become NULL.
@@ -209,7 +240,7 @@ impl Interpreter<'_> {
             VariableType::Row(columns) => {
                 let fields =
                     columns.iter().map(|(name, declared)| (name.clone(), null(declared))).collect();
-                RoutineValue::Record(RecordValue { fields, is_null: true })
+                RoutineValue::Record(RecordValue::new(fields, true))
             }
         }
     }
@@ -248,7 +279,9 @@ impl Interpreter<'_> {
             let value = given.next().unwrap_or(RoutineValue::UNASSIGNED);
             fields.push((name.clone(), self.convert(value, *pg_type).await?));
         }
-        Ok(RoutineValue::Record(RecordValue { fields, is_null: false }))
+        let declared = columns.iter().map(|(_, pg_type)| *pg_type).enumerate();
+        let domains = declared.filter(|(_, own)| self.session.base_type(*own) != *own).collect();
+        Ok(RoutineValue::Record(RecordValue { fields, is_null: false, domains }))
     }
 
     /// Converts a value by a cast for assignments, or else through its text.
@@ -307,7 +340,7 @@ impl Interpreter<'_> {
 pub(super) fn as_record(value: RoutineValue) -> Result<RecordValue, Error> {
     match value {
         RoutineValue::Record(record) => Ok(record),
-        value if value.is_null() => Ok(RecordValue { fields: Vec::new(), is_null: true }),
+        value if value.is_null() => Ok(RecordValue::new(Vec::new(), true)),
         RoutineValue::Scalar(PgType::TEXT, _) => {
             Err(Error::of("0A000", "input of anonymous composite types is not implemented"))
         }

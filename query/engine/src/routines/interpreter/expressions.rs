@@ -151,6 +151,7 @@ impl Interpreter<'_> {
                 parameter_domains: Vec::new(),
                 plans: None,
                 literals: None,
+                has_warned_of_modifier: Arc::default(),
                 statement: Arc::clone(&sql.statement),
                 listed: None,
                 _memory: Arc::new(self.session.engine.reserve_for_parsing(0)?),

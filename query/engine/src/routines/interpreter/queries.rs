@@ -6,6 +6,7 @@ use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use futures::TryStreamExt as _;
 use hypertide_runtime::Error;
+use hypertide_sql::binder::tree::result_domains;
 use hypertide_sql::{
     binder::{StatementVariables, VariableShape},
     parser::{
@@ -308,7 +309,7 @@ impl Interpreter<'_> {
             }
             fields.push((field.name().clone(), value));
         }
-        Ok(RecordValue { fields, is_null: false })
+        Ok(RecordValue { fields, is_null: false, domains: result_domains(batch.schema_ref()) })
     }
 
     /// Runs CALL or DO, and assigns the outputs of a procedure to the variables that are their arguments.

@@ -75,7 +75,7 @@ impl Interpreter<'_> {
             0 if code.result == CodeResult::Void => Ok(RoutineValue::text(PgType::TEXT, "")),
             0 => Err(Error::of("2F005", "control reached end of function without RETURN")),
             _ if code.returns_only_output() => Ok(fields.remove(0).1),
-            _ => Ok(RoutineValue::Record(RecordValue { fields, is_null: false })),
+            _ => Ok(RoutineValue::Record(RecordValue::new(fields, false))),
         }
     }
 
@@ -156,9 +156,7 @@ impl Interpreter<'_> {
             return self.add_rows(rows).await.map(|_| Flow::Next);
         }
         let (row, count) = match self.evaluate_simple(sql).await? {
-            Some(value) => {
-                (RecordValue { fields: vec![("f1".to_owned(), value)], is_null: false }, 1)
-            }
+            Some(value) => (RecordValue::new(vec![("f1".to_owned(), value)], false), 1),
             None => {
                 let reply = self.run_for_rows(sql, 1).await?;
                 self.first_row(reply, 1).await?

@@ -1,6 +1,6 @@
 //! The values of variables.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{
     array::{
@@ -30,6 +30,15 @@ pub(crate) enum RoutineValue {
 pub(crate) struct RecordValue {
     pub(crate) fields: Vec<(String, RoutineValue)>,
     pub(crate) is_null: bool,
+    /// The domains of the fields that have one, by position. `unknown` stands for a lost one.
+    pub(crate) domains: BTreeMap<usize, PgType>,
+}
+
+impl RecordValue {
+    /// Creates a row whose fields have no domains.
+    pub(crate) const fn new(fields: Vec<(String, RoutineValue)>, is_null: bool) -> Self {
+        Self { fields, is_null, domains: BTreeMap::new() }
+    }
 }
 
 /// The values of a statement's parameters.
@@ -41,8 +50,7 @@ pub(crate) struct ParameterValues {
 
 impl RoutineValue {
     /// The NULL of a record without known fields. It converts to the NULL of every type.
-    pub(crate) const UNASSIGNED: Self =
-        Self::Record(RecordValue { fields: Vec::new(), is_null: true });
+    pub(crate) const UNASSIGNED: Self = Self::Record(RecordValue::new(Vec::new(), true));
 
     pub(crate) fn null(pg_type: PgType) -> Self {
         match pg_type {
@@ -69,10 +77,10 @@ impl RoutineValue {
                     if is_null { Self::null(pg_type) } else { Self::of_row(pg_type, values, row)? };
                 Ok((field.name().clone(), value))
             });
-            return Ok(Self::Record(RecordValue {
-                fields: fields.collect::<Result<_, Error>>()?,
+            return Ok(Self::Record(RecordValue::new(
+                fields.collect::<Result<_, Error>>()?,
                 is_null,
-            }));
+            )));
         }
         let value = if values.len() == 1 { Arc::clone(values) } else { values.slice(row, 1) };
         Self::of_scalars(pg_type, value)
@@ -154,7 +162,7 @@ impl ParameterValues {
                 self.values.push(Arc::clone(value));
                 VariableShape::Parameter(self.values.len() - 1)
             }
-            RoutineValue::Record(RecordValue { fields, is_null }) => VariableShape::Record {
+            RoutineValue::Record(RecordValue { fields, is_null, .. }) => VariableShape::Record {
                 fields: fields
                     .iter()
                     .map(|(name, value)| (name.clone(), self.add(value)))

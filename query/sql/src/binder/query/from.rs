@@ -277,6 +277,7 @@ impl Binder<'_> {
         self.note_sources(&view.schema, name, output.iter().map(|column| column.id));
         let definition = ItemDefinition {
             schema: view.schema.clone(),
+            is_subquery: false,
             name: name.to_owned(),
             primary_key: Vec::new(),
             has_addresses: false,
@@ -399,7 +400,11 @@ fn selected_table(relation: &Relation, output: &[OutputColumn]) -> Option<ItemDe
     let position =
         |key: &usize| output.iter().position(|column| columns.contains(&(column.id, *key)));
     let primary_key: Vec<usize> = table.primary_key.iter().map(position).collect::<Option<_>>()?;
-    (!primary_key.is_empty()).then(|| ItemDefinition { primary_key, ..ItemDefinition::of(table) })
+    (!primary_key.is_empty()).then(|| ItemDefinition {
+        primary_key,
+        is_subquery: true,
+        ..ItemDefinition::of(table)
+    })
 }
 
 /// Gives the first columns the names of an alias. `kind` is what it names, for messages.

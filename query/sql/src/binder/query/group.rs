@@ -363,6 +363,14 @@ impl Binder<'_> {
         let Some((table, column)) = level.scope.name_of(id) else { return Ok(()) };
         let key = table.primary_key();
         if !key.is_empty() && key.iter().all(|part| grouped.in_all_sets.contains(part)) {
+            if !self.is_in_stored_text
+                && table.definition.as_ref().is_some_and(|own| own.is_subquery)
+            {
+                self.schema.warn(format!(
+                    "GROUP BY relies on a primary key within subquery \"{}\", which PostgreSQL refuses; group by all its columns",
+                    table.name
+                ));
+            }
             grouped.dependent.insert(id);
             return Ok(());
         }

@@ -134,11 +134,13 @@ impl Binder<'_> {
             .enumerate()
             .filter_map(|(at, column)| Some((at, self.facts(column.id).domain?)))
             .collect();
-        let loses_domain = output.iter().any(|OutputColumn { id, pg_type, .. }| {
+        let is_lost = |OutputColumn { id, pg_type, .. }: &OutputColumn| {
             self.may_lack_domain(&Scalar { kind: ScalarKind::Column(*id), pg_type: *pg_type })
-        });
+        };
+        let lost_domains =
+            output.iter().enumerate().filter(|(_, own)| is_lost(own)).map(|(at, _)| at).collect();
         let query = BoundQuery::new(ordered(relation, order), output);
-        Ok(BoundQuery { sources, domains, loses_domain, ..query })
+        Ok(BoundQuery { sources, domains, lost_domains, ..query })
     }
 
     /// Warns of a value for a client that shows OIDs where PostgreSQL shows names.

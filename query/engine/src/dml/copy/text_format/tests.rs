@@ -233,6 +233,19 @@ fn the_first_line_end_decides_between_cr_and_lf() {
 }
 
 #[test]
+fn mixed_line_ends_give_a_warning() {
+    let warning = |data: &str| {
+        let mut rows = reader("CSV", &TEXTS);
+        rows.push(data.as_bytes());
+        rows.read(true).unwrap();
+        rows.line_end_warning()
+    };
+    assert_eq!(warning("a,b\r\n\"c\nd\",e\r\nf,g"), None);
+    assert!(warning("a,b\nc,d\ne,f\r\ng,h\r\n").unwrap().contains("from line 3 on"));
+    assert!(warning("a,b\r\nc,d\n").unwrap().contains("from line 2 on"));
+}
+
+#[test]
 fn other_encodings_are_converted_and_errors_name_their_line() {
     for piece in [1, 100] {
         let read = |encoding: &str, data: &[u8]| {
