@@ -82,8 +82,8 @@ fn frame_without(
 
 async fn lacks_key(frame: &Frame, view: AnyView<'_>) -> Result<bool, Error> {
     let definition = view_query::definition(&frame.snapshot.image.catalog, view)?;
-    match plan_query::bind_defining_query(&frame.for_server(), &definition.query, Vec::new()).await
-    {
+    let frame = frame.for_server().with_stored_names();
+    match plan_query::bind_defining_query(&frame, &definition.query, Vec::new()).await {
         Ok(_) => Ok(false),
         // Another fault of the view's text must not block the change of the table.
         Err(error) if error.state.0.starts_with("42") => Ok(error.state.0 == GROUPING_ERROR),

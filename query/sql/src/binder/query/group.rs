@@ -364,6 +364,7 @@ impl Binder<'_> {
         let key = table.primary_key();
         if !key.is_empty() && key.iter().all(|part| grouped.in_all_sets.contains(part)) {
             if !self.is_in_stored_text
+                && !self.schema.is_for_stored_text()
                 && table.definition.as_ref().is_some_and(|own| own.is_subquery)
             {
                 self.schema.warn(format!(

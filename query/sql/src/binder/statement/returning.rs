@@ -40,6 +40,8 @@ impl Binder<'_> {
         let mut add = Vec::with_capacity(values.len());
         let mut output = Vec::with_capacity(values.len());
         let sources = values.iter().map(|(_, value)| self.source_of(value)).collect();
+        let domains = values.iter().map(|(_, value)| self.domain_of(value)).enumerate();
+        let domains = domains.filter_map(|(at, domain)| Some((at, domain?))).collect();
         for (name, value) in values {
             let id = self.add_column(Origin::Input, None);
             self.facts_mut(id).source = self.source_of(&value);
@@ -48,7 +50,10 @@ impl Binder<'_> {
             add.push((id, value));
         }
         let relation = Relation::Map { input: Box::new(scan), add };
-        Returning { rows, query: BoundQuery { sources, ..BoundQuery::new(relation, output) } }
+        Returning {
+            rows,
+            query: BoundQuery { sources, domains, ..BoundQuery::new(relation, output) },
+        }
     }
 }
 
