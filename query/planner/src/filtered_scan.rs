@@ -1,7 +1,8 @@
 //! Queries over one table whose scan can test the whole WHERE clause, such as most queries of a dashboard.
 //!
 //! The conditions move into the scan before the optimizers run, so that no rule sees their constants. The plan is then the
-//! same for all constants, and the [plan cache](super::plan_cache) can keep it.
+//! same for all constants, and the [plan cache](super::plan_cache) can keep it. So it can for an ordinary table with
+//! [tests of expressions](expression_test), which stay above the scan.
 //!
 //! ```text
 //! SELECT max(v) FROM m WHERE host = $1 AND time > now() - interval '1 hour'
@@ -10,22 +11,31 @@
 //!            TableScan m                        chunks 7 and 12, on d2
 //! ```
 
+pub(super) mod expression_test;
+
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
 use datafusion::{
     catalog::{Session, TableProvider},
-    common::tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    common::{
+        DFSchema,
+        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    },
     datasource::provider_as_source,
     error::Result,
-    logical_expr::{Expr, LogicalPlan, TableType, lit, utils::split_conjunction},
+    logical_expr::{
+        Expr, LogicalPlan, LogicalPlanBuilder, TableType, lit,
+        utils::{conjunction, split_conjunction},
+    },
     physical_plan::ExecutionPlan,
 };
 use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec, StatementContext};
 use hypertide_proto::predicate::{Term, Test, Value};
 use hypertide_sql::lower::constant_value;
 
+use self::expression_test::ExpressionTest;
 use super::{prune, stored_table::StoredTable};
 
 /// The operators of a query above the rows that it scans.
@@ -36,12 +46,19 @@ pub(super) struct ScanShape {
     pub(super) table: StoredTable,
 }
 
+/// The rows that one execution takes from its table.
+#[derive(Debug)]
+pub(super) struct TestedRows {
+    pub(super) scanned: ScanRows,
+    pub(super) tests: Vec<ExpressionTest>,
+}
+
 impl ScanShape {
     /// Splits a plan into its shape and its rows; `None` if it has another form, or a condition that a scan cannot test.
     pub(super) fn split(
         plan: &LogicalPlan,
         statement: &StatementContext,
-    ) -> Result<Option<(Self, ScanRows)>> {
+    ) -> Result<Option<(Self, TestedRows)>> {
         let Some((table, conditions)) = scan_of(plan) else { return Ok(None) };
         let Some(rows) = tested_rows(&table, conditions, statement)? else { return Ok(None) };
         let shape = plan.clone().transform_down(|node| {
@@ -59,14 +76,19 @@ impl ScanShape {
         conditions.is_empty().then_some(Self { plan, table })
     }
 
-    /// Returns the plan of the query over these rows.
-    pub(super) fn over(&self, rows: &ScanRows) -> Result<LogicalPlan> {
-        let tested_terms = rows.predicate.terms.len();
-        let table = FilteredTable { table: self.table.clone(), rows: rows.clone(), tested_terms };
+    /// Returns the plan of the query over these rows, with slots for their tests.
+    pub(super) fn over(&self, TestedRows { scanned, tests }: &TestedRows) -> Result<LogicalPlan> {
+        let tested_terms = scanned.predicate.terms.len();
+        let table =
+            FilteredTable { table: self.table.clone(), rows: scanned.clone(), tested_terms };
         let source = provider_as_source(Arc::new(table));
         let plan = self.plan.clone().transform_up(|mut node| {
             if let LogicalPlan::TableScan(scan) = &mut node {
                 scan.source = Arc::clone(&source);
+                let slots = tests.iter().enumerate().map(|(at, test)| test.slot(at));
+                if let Some(slots) = conjunction(slots) {
+                    node = LogicalPlanBuilder::from(node).filter(slots)?.build()?;
+                }
             }
             Ok(Transformed::yes(node))
         });
@@ -74,18 +96,35 @@ impl ScanShape {
     }
 }
 
-/// Returns the rows that pass all conditions; `None` if a scan cannot test one of them.
+/// Returns the rows that pass all conditions; `None` if one of them needs a plan of its own.
 pub(super) fn tested_rows<'a>(
     table: &StoredTable,
     conditions: impl IntoIterator<Item = &'a Expr>,
     statement: &StatementContext,
-) -> Result<Option<ScanRows>> {
-    if !statement.pushdown {
-        return Ok(None);
+) -> Result<Option<TestedRows>> {
+    let divided = statement.pushdown.then(|| divide_conditions(table, conditions)).flatten();
+    let Some((terms, tests)) = divided else { return Ok(None) };
+    Ok(Some(TestedRows { scanned: table.rows(&terms, statement)?, tests }))
+}
+
+/// Returns the conditions that a scan tests, and the others; `None` if one of them needs a plan of its own.
+pub(super) fn divide_conditions<'a>(
+    table: &StoredTable,
+    conditions: impl IntoIterator<Item = &'a Expr>,
+) -> Option<(Vec<Expr>, Vec<ExpressionTest>)> {
+    let (mut terms, mut tests) = (Vec::new(), Vec::new());
+    for condition in conditions {
+        let condition = with_constants_computed(condition)?;
+        if is_term(&condition, table) {
+            terms.push(condition);
+        } else if table.table().hypertable().is_some() {
+            // The optimizer may derive a condition that excludes chunks.
+            return None;
+        } else if condition != lit(true) {
+            tests.push(ExpressionTest::of(&condition, &DFSchema::try_from(table.schema()).ok()?)?);
+        }
     }
-    let tested = conditions.into_iter().map(|condition| as_scan_condition(condition, table));
-    let tested = tested.collect::<Option<Vec<Expr>>>();
-    tested.map(|conditions| table.rows(&conditions, statement)).transpose()
+    Some((terms, tests))
 }
 
 /// Returns the only table of a plan and the conditions on its rows; `None` if there are other tables or filters.
@@ -106,16 +145,23 @@ fn scan_of(plan: &LogicalPlan) -> Option<(StoredTable, Vec<&Expr>)> {
 
 /// Computes the constant parts of a condition. Returns it if a scan then selects exactly the same rows by it.
 pub(super) fn as_scan_condition(condition: &Expr, table: &StoredTable) -> Option<Expr> {
+    with_constants_computed(condition).filter(|condition| is_term(condition, table))
+}
+
+/// Returns `None` if a constant fails. It is left to the plan, which reports the error if a row needs the value.
+fn with_constants_computed(condition: &Expr) -> Option<Expr> {
     let folded = condition.clone().transform_down(|part| {
         Ok(match constant_value(&part)? {
             Some(value) => Transformed::new(lit(value), true, TreeNodeRecursion::Jump),
             None => Transformed::no(part),
         })
     });
-    // A constant that fails is left to the plan, which reports the error if a row needs the value.
-    let condition = folded.ok()?.data;
-    let terms = prune::predicate(table.table(), std::slice::from_ref(&condition)).terms;
-    matches!(terms.as_slice(), [term] if !has_float_zero(term)).then_some(condition)
+    Some(folded.ok()?.data)
+}
+
+fn is_term(condition: &Expr, table: &StoredTable) -> bool {
+    let terms = prune::predicate(table.table(), std::slice::from_ref(condition)).terms;
+    matches!(terms.as_slice(), [term] if !has_float_zero(term))
 }
 
 /// Returns true for a comparison with a float zero, whose two signs filters and scans treat differently.

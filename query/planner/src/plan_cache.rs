@@ -34,7 +34,7 @@ pub(super) use self::join_plans::JoinCache;
 use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
-    filtered_scan::ScanShape,
+    filtered_scan::{ScanShape, TestedRows, expression_test::fill_slots},
 };
 
 /// Greatest number of plans for one shape.
@@ -54,7 +54,8 @@ pub(super) async fn physical_plan(
         };
     };
     let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) else {
-        return ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await;
+        let planned = ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await?;
+        return fill_slots(planned, &rows.tests);
     };
     match plans.cached(&rows)? {
         Some(plan) => Ok(plan),
@@ -90,41 +91,52 @@ impl PlanCache {
 pub(super) struct ShapePlans {
     pub(super) shape: ScanShape,
     /// The oldest comes first.
-    variants: Mutex<VecDeque<Variant>>,
+    variants: Mutex<VecDeque<ShapeVariant>>,
 }
 
-type Variant = (RowTraits, Arc<dyn ExecutionPlan>);
+/// A plan for similar rows, whose tests have these operands.
+#[derive(Debug)]
+struct ShapeVariant {
+    traits: RowTraits,
+    operands: Vec<Expr>,
+    plan: Arc<dyn ExecutionPlan>,
+}
 
 impl ShapePlans {
     /// Returns a copy of the plan that fits these rows; `None` if there is none yet.
-    pub(super) fn cached(&self, rows: &ScanRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let traits = RowTraits::of(rows);
-        let found =
-            self.lock().iter().find(|(own, _)| *own == traits).map(|(_, plan)| Arc::clone(plan));
+    pub(super) fn cached(&self, rows: &TestedRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let traits = RowTraits::of(&rows.scanned);
+        let operands = || rows.tests.iter().map(|test| &test.operand);
+        let fits = |own: &&ShapeVariant| own.traits == traits && own.operands.iter().eq(operands());
+        let found = self.lock().iter().find(fits).map(|own| Arc::clone(&own.plan));
         metrics::plan_cache_lookup(found.is_some());
-        found.map(|plan| with_rows(&plan, rows)).transpose()
+        found.map(|plan| fill_slots(with_rows(&plan, &rows.scanned)?, &rows.tests)).transpose()
     }
 
     /// Runs the optimizers, and keeps the plan for similar rows.
     pub(super) async fn create(
         &self,
-        rows: &ScanRows,
+        rows: &TestedRows,
         ctx: &QueryContext,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let optimized = ctx.optimize(&self.shape.over(rows)?)?;
         let plan = ctx.create_physical_plan(&optimized).await?;
         if is_small(&optimized) {
-            let variant = (RowTraits::of(rows), with_rows(&plan, &ScanRows::default())?);
+            let variant = ShapeVariant {
+                traits: RowTraits::of(&rows.scanned),
+                operands: rows.tests.iter().map(|test| test.operand.clone()).collect(),
+                plan: with_rows(&plan, &ScanRows::default())?,
+            };
             let mut variants = self.lock();
             if variants.len() == VARIANTS_MAX {
                 variants.pop_front();
             }
             variants.push_back(variant);
         }
-        Ok(plan)
+        fill_slots(plan, &rows.tests)
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Variant>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<ShapeVariant>> {
         self.variants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

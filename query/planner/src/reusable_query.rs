@@ -16,7 +16,6 @@ use datafusion::{
     logical_expr::{Expr, LogicalPlan, utils::split_conjunction},
     physical_plan::stream::RecordBatchStreamAdapter,
 };
-use hypertide_distributed::ScanRows;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::tree::BoundQuery,
@@ -25,7 +24,7 @@ use hypertide_sql::{
 
 use super::{
     context::QueryContext,
-    filtered_scan::{ScanShape, as_scan_condition, tested_rows},
+    filtered_scan::{ScanShape, TestedRows, divide_conditions, tested_rows},
     plan_cache::ShapePlans,
     plan_failover::run_with_failover,
     query_plan::{named, result_columns},
@@ -61,8 +60,8 @@ impl ReusableQuery {
             let exprs = conditions.lower(example).ok()?;
             // No scan tests a comparison with NULL, but other executions may have values.
             let has_null = example.parameters.iter().any(ScalarValue::is_null);
-            let fits = |expr: &Expr| has_null || as_scan_condition(expr, &shape.table).is_some();
-            exprs.iter().flat_map(split_conjunction).all(fits).then_some(())?;
+            let parts = exprs.iter().flat_map(split_conjunction);
+            (has_null || divide_conditions(&shape.table, parts).is_some()).then_some(())?;
         }
         let plans = ctx.plan_cache()?.plans_of(&shape)?;
         Some(Self::Scan(ReusableScan { conditions, plans, columns }))
@@ -113,14 +112,14 @@ fn find_rows(
     plans: &ShapePlans,
     conditions: &[Expr],
     ctx: &QueryContext,
-) -> Result<Option<ScanRows>, Error> {
+) -> Result<Option<TestedRows>, Error> {
     let conditions = conditions.iter().flat_map(split_conjunction);
     Ok(tested_rows(&plans.shape.table, conditions, ctx.statement())?)
 }
 
 async fn start_scan(
     plans: Arc<ShapePlans>,
-    rows: ScanRows,
+    rows: TestedRows,
     ctx: &QueryContext,
 ) -> Result<SendableRecordBatchStream, Error> {
     let plan = match plans.cached(&rows)? {

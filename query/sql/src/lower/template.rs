@@ -97,7 +97,11 @@ fn may_take_long(part: &Scalar) -> bool {
     let arrow_type = |scalar: &Scalar| catalog().arrow_type(scalar.pg_type);
     let has_fixed_size =
         |scalar: &Scalar| scalar.pg_type == PgType::BOOL || arrow_type(scalar).is_primitive();
+    let reads_column =
+        |value: &Scalar| value.any(&mut |inner| matches!(inner.kind, ScalarKind::Column(_)));
     match &part.kind {
+        // Planning computes only constants.
+        ScalarKind::Call(..) if reads_column(part) => false,
         ScalarKind::Column(_)
         | ScalarKind::Constant(_)
         | ScalarKind::Parameter(_)
@@ -123,9 +127,7 @@ fn may_take_long(part: &Scalar) -> bool {
             !is_arithmetic && !arrow_type(part).is_temporal()
         }
         // The operator may match patterns. Planning computes it only if both sides are constants.
-        ScalarKind::AnyElement { value, .. } => {
-            !value.any(&mut |inner| matches!(inner.kind, ScalarKind::Column(_)))
-        }
+        ScalarKind::AnyElement { value, .. } => !reads_column(value),
         _ => !has_fixed_size(part),
     }
 }

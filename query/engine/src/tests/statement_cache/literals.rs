@@ -87,6 +87,50 @@ fn other_literals_share_an_entry_and_keep_their_rows_and_errors() {
     }
 }
 
+/// Like [`SHARED`], for an ordinary table.
+const SHARED_EXPRESSIONS: [(&str, &str); 10] = [
+    ("lower(mail) = #", "'m1'|'M1'|''|NULL|5|'m2'"),
+    ("# = upper(mail) AND id > 3", "'M1'|'M4'|'M5'"),
+    ("lower(mail) < # AND id % 3 = 1", "'m1'|'m5'|'m30'"),
+    ("# <= id * 2", "10|200|3000000000|1.5|50|70"),
+    ("lower(mail) = ANY (#)", "'{m1}'|'{m1,m2}'|'{}'|'{NULL}'|'{m1,NULL}'|'{m3,m4,m5,m6,m7}'"),
+    ("id % # = 0", "2|3|0|4"),
+    ("id > 7 AND 100 / (id - 7) = #", "1|2|100"),
+    ("code = #", "'1'|'2  '|'none'|'3'"),
+    ("price = #", "1.5|2.50|2.51|3.5"),
+    ("doc ->> 'k' = #", "'1'|'2'|'x'|'3'"),
+];
+
+#[test]
+fn tests_of_expressions_share_an_entry_and_keep_their_rows_and_errors() {
+    let mut twins = TwinSessions::start();
+    twins.change(
+        "CREATE TABLE u (id int PRIMARY KEY, mail text, code char(4), price numeric, doc jsonb)",
+    );
+    // Only then does the optimizer see the constants.
+    twins.cluster.run(&mut twins.planned, "SET hypertide.enable_pushdown = off");
+    let queries = ["* FROM u WHERE ? ORDER BY id LIMIT 5", "count(*), max(id) FROM u WHERE ?"];
+    for change in [
+        "CREATE UNIQUE INDEX ON u (lower(mail))",
+        "INSERT INTO u SELECT n, nullif('M' || n, 'M9'), n % 5, n % 4 + 0.5, jsonb_build_object('k', n % 7) FROM generate_series(1, 60) n",
+    ] {
+        twins.change(change);
+        for (query, (condition, literals)) in
+            queries.iter().flat_map(|query| SHARED_EXPRESSIONS.map(|one| (query, one)))
+        {
+            let mut is_cached = false;
+            for literal in literals.split('|') {
+                let sql =
+                    format!("SELECT {}", query.replace('?', &condition.replace('#', literal)));
+                let parsed = twins.cached.parse(&sql).unwrap();
+                is_cached = twins.cached.cached_statement(&parsed).is_some();
+                twins.both(&sql);
+            }
+            assert!(is_cached, "{query} {condition}");
+        }
+    }
+}
+
 #[test]
 fn an_entry_outlasts_commits_but_not_definitions() {
     let mut twins = TwinSessions::with_more_types();

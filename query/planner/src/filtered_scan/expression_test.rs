@@ -1,0 +1,173 @@
+//! Comparisons of an expression with constants, such as `lower(email) = 'a'`, in plans that serve all constants.
+//!
+//! The optimizers see only the expression, as the argument of a [`TestSlot`]. Each execution puts its comparison there.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType, Schema};
+use datafusion::{
+    common::{
+        DFSchema, ScalarValue, internal_err,
+        tree_node::{Transformed, TransformedResult as _, TreeNode as _},
+    },
+    error::Result,
+    logical_expr::{
+        BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, Operator, ScalarFunctionArgs,
+        ScalarUDF, ScalarUDFImpl, Signature, Volatility, expr::InList, ident,
+    },
+    physical_expr::{PhysicalExprRef, ScalarFunctionExpr, expressions},
+    physical_plan::{
+        ExecutionPlan,
+        filter::{FilterExec, FilterExecBuilder},
+    },
+};
+use hypertide_distributed::{RemoteFragmentExec, Spread, scalar::value_of};
+use hypertide_proto::predicate::Value;
+
+use crate::{catalog_function::reads_catalog, rules::look_up_expressions};
+
+/// Greatest number of parts of an expression. A larger one might not reach the data nodes.
+const OPERAND_PARTS_MAX: usize = 32;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// A condition that compares an expression over the columns of a table with constants of its type.
+#[derive(Debug)]
+pub(crate) struct ExpressionTest {
+    /// The expression. Its columns have no qualifier.
+    pub(crate) operand: Expr,
+    operator: Operator,
+    /// At least one. If there are several, the operand must equal one of them.
+    values: Vec<ScalarValue>,
+}
+
+/// Function that stands for the test with this position.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct TestSlot(usize, Signature);
+
+impl ExpressionTest {
+    /// Takes apart a condition whose constants are computed; `None` if it has another form.
+    pub(super) fn of(condition: &Expr, columns: &DFSchema) -> Option<Self> {
+        use Operator::{Eq, Gt, GtEq, Lt, LtEq};
+        let (operand, operator, values) = match condition {
+            Expr::BinaryExpr(BinaryExpr { left, op: op @ (Eq | Lt | LtEq | Gt | GtEq), right }) => {
+                match left.as_literal() {
+                    Some(_) => (right, op.swap()?, std::slice::from_ref(&**left)),
+                    None => (left, *op, std::slice::from_ref(&**right)),
+                }
+            }
+            Expr::InList(InList { expr, list, negated: false }) if !list.is_empty() => {
+                (expr, Eq, list.as_slice())
+            }
+            _ => return None,
+        };
+        let operand = as_operand(operand)?;
+        let data_type = operand.get_type(columns).ok()?;
+        // Floats are compared by rules of their own.
+        let is_plain = |value: &&ScalarValue| {
+            value.data_type() == data_type
+                && matches!(value_of(value), Some(Value::Int(_) | Value::Text(_) | Value::Bytes(_)))
+        };
+        let values = values.iter().map(|value| value.as_literal().filter(is_plain).cloned());
+        Some(Self { operand, operator, values: values.collect::<Option<_>>()? })
+    }
+
+    /// Returns the condition that a plan has in place of the test with this position.
+    pub(super) fn slot(&self, position: usize) -> Expr {
+        let slot = TestSlot(position, Signature::any(1, Volatility::Immutable));
+        ScalarUDF::new_from_impl(slot).call(vec![self.operand.clone()])
+    }
+
+    fn applied_to(&self, operand: PhysicalExprRef, rows: &Schema) -> Result<PhysicalExprRef> {
+        let mut values: Vec<_> = self.values.iter().cloned().map(expressions::lit).collect();
+        match values.len() {
+            1 => expressions::binary(operand, self.operator, values.remove(0), rows),
+            _ => expressions::in_list(operand, values, &false, rows),
+        }
+    }
+}
+
+/// Returns an expression in the form for a [`TestSlot`]; `None` if it belongs to one statement. Also for a cast, which the
+/// optimizer may move to the constants.
+fn as_operand(operand: &Expr) -> Option<Expr> {
+    let mut parts = 0;
+    let is_unfit = operand.exists(|part| {
+        parts += 1;
+        Ok(parts > OPERAND_PARTS_MAX
+            || match part {
+                Expr::ScalarFunction(call) => part.is_volatile_node() || reads_catalog(&call.func),
+                Expr::Column(_)
+                | Expr::Literal(..)
+                | Expr::BinaryExpr(_)
+                | Expr::Case(_)
+                | Expr::Cast(_)
+                | Expr::Not(_)
+                | Expr::IsNull(_)
+                | Expr::IsNotNull(_) => false,
+                _ => true,
+            })
+    });
+    let is_computed =
+        matches!(operand, Expr::ScalarFunction(_) | Expr::BinaryExpr(_) | Expr::Case(_));
+    if !is_computed || is_unfit.ok()? {
+        return None;
+    }
+    let unqualified = operand.clone().transform_up(|part| {
+        Ok(match part {
+            Expr::Column(column) => Transformed::yes(ident(column.name)),
+            other => Transformed::no(other),
+        })
+    });
+    unqualified.data().ok()
+}
+
+/// Puts the tests into their slots in a plan and its fragments.
+pub(crate) fn fill_slots(plan: Plan, tests: &[ExpressionTest]) -> Result<Plan> {
+    if tests.is_empty() {
+        return Ok(plan);
+    }
+    plan.transform_up(|node| {
+        if let Some(fragment) = node.downcast_ref::<RemoteFragmentExec>() {
+            let inner = look_up_expressions(fill_slots(Arc::clone(fragment.inner()), tests)?)?;
+            return Ok(Transformed::yes(Arc::new(fragment.with_inner(inner, Spread::Any)) as Plan));
+        }
+        let Some(filter) = node.downcast_ref::<FilterExec>() else {
+            return Ok(Transformed::no(node));
+        };
+        let predicate = fill_predicate(filter, tests)?;
+        let filter = FilterExecBuilder::from(filter).with_predicate(predicate).build()?;
+        Ok(Transformed::yes(Arc::new(filter) as Plan))
+    })
+    .data()
+}
+
+fn fill_predicate(filter: &FilterExec, tests: &[ExpressionTest]) -> Result<PhysicalExprRef> {
+    let filled = Arc::clone(filter.predicate()).transform_up(|part| {
+        let call = part.downcast_ref::<ScalarFunctionExpr>();
+        let slot = call.and_then(|call| Some((call.fun().inner().downcast_ref()?, call.args())));
+        let Some((TestSlot(position, _), [operand])) = slot else {
+            return Ok(Transformed::no(part));
+        };
+        let test = tests.get(*position).expect("the plan was made for the same operands");
+        test.applied_to(Arc::clone(operand), &filter.input().schema()).map(Transformed::yes)
+    });
+    filled.data()
+}
+
+impl ScalarUDFImpl for TestSlot {
+    fn name(&self) -> &str {
+        "test_slot"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.1
+    }
+
+    fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Boolean)
+    }
+
+    fn invoke_with_args(&self, _arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("a plan has run without one of its tests")
+    }
+}
