@@ -4,7 +4,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
-    catalog::{DEFAULT_SCHEMA, Relation, Table, ViewColumn},
+    catalog::{Catalog, DEFAULT_SCHEMA, Relation, Table, ViewColumn},
 };
 use hypertide_proto::schema::{Column, Generated};
 use hypertide_sql::pg_types::{
@@ -108,6 +108,19 @@ pub fn column_domains(relation: Relation<'_>) -> Vec<Option<PgType>> {
         }
         Relation::Sequence(_) => Vec::new(),
     }
+}
+
+/// Finds a table with these columns, of which one has a domain with constraints. A row does not tell whose type it has.
+pub fn find_domain_table<'c, 'n>(
+    catalog: &'c Catalog,
+    names: impl Iterator<Item = &'n String> + Clone,
+) -> Option<&'c Table> {
+    catalog.domains().next()?;
+    catalog.tables().find(|table| {
+        let columns = &table.columns.columns;
+        columns.iter().map(|own| &own.name).eq(names.clone())
+            && columns.iter().any(Column::has_domain_rules)
+    })
 }
 
 /// Writes calls of `nextval` as PostgreSQL does, by which tools recognize a serial column.

@@ -304,24 +304,18 @@ pub(super) async fn change_beside_writers(
     }
     check_key_types(&added.keys, &table.columns.columns)?;
     added.check_rows(session, table).await?;
-    let renumbered = first_renumbered(table, &changes);
+    let drops_column = changes.iter().any(|change| {
+        matches!(change, TableChange::DropColumn { column, .. } if table.columns.column(column).is_some())
+    });
     added.apply(session, table, changes).await?;
-    if let Some(Column { name, .. }) = renumbered {
+    if drops_column {
         let message = format_args!(
-            "the columns of table \"{}\" from \"{name}\" on get a lower attnum and ordinal_position in the system catalog",
+            "attnum and ordinal_position of table \"{}\" keep no gap for a dropped column",
             table.name
         );
         session.notice("WARNING", "01000", message);
     }
     Ok(())
-}
-
-/// Returns the first column that stays behind a dropped one. PostgreSQL would keep its number.
-fn first_renumbered<'t>(table: &'t Table, changes: &[TableChange]) -> Option<&'t Column> {
-    let stays = |own: &&Column| {
-        !changes.iter().any(|change| matches!(change, TableChange::DropColumn { column, .. } if *column == own.name))
-    };
-    table.columns.columns.iter().skip_while(stays).find(stays)
 }
 
 /// Converts an operation to changes of the catalog.

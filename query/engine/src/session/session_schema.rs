@@ -39,6 +39,7 @@ use hypertide_sql::{
         time_zone::Zone,
     },
 };
+use hypertide_system_catalog::columns::find_domain_table;
 use hypertide_system_catalog::{
     chunk_relations::{ChunkRelation, chunk_oid},
     columns::column_domains,
@@ -401,12 +402,8 @@ impl Schema for SessionSchema<'_> {
     }
 
     fn has_domain_rules(&self, fields: &[(String, PgType)]) -> bool {
-        let catalog = &self.frame.snapshot.defining().catalog;
-        catalog.domains().next().is_some()
-            && catalog.tables().map(|table| &table.columns.columns).any(|columns| {
-                columns.iter().map(|own| &own.name).eq(fields.iter().map(|(name, _)| name))
-                    && columns.iter().any(|own| own.has_domain_rules())
-            })
+        let names = fields.iter().map(|(name, _)| name);
+        find_domain_table(&self.frame.snapshot.defining().catalog, names).is_some()
     }
 
     fn has_row_triggers(&self, table: &TableDefinition) -> bool {

@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     Session,
+    dml::row_rules::warn_of_replaced_values,
     routines::{TriggerFacts, effects::name_reach},
     session::{
         Frame, compiled::trigger_value::TriggerValue, plan_query::in_column_type,
@@ -135,7 +136,12 @@ impl PreparedTrigger {
             })?;
             rows.new =
                 with_column(&rows.new, *at, scatter(rows.new.column(*at), &passed, &values)?)?;
-            chosen.new = with_column(&chosen.new, *at, values)?;
+            let assigned = with_column(&chosen.new, *at, values)?;
+            if column.has_domain_rules() {
+                Box::pin(warn_of_replaced_values(frame, &self.facts.table, &chosen, &assigned))
+                    .await?;
+            }
+            chosen.new = assigned;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use arrow::{
     compute::concat,
     datatypes::Field,
 };
+use hypertide_meta::catalog::Relation;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::lost_domain_warning,
@@ -17,6 +18,7 @@ use hypertide_sql::{
         pg_type::PgType,
     },
 };
+use hypertide_system_catalog::columns::{column_domains, find_domain_table};
 
 use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, row_text::split_row};
 use crate::dml::row_rules::is_refusal_by_domain;
@@ -131,15 +133,28 @@ impl Interpreter<'_> {
         let RoutineValue::Record(mut record) = self.value_of(target.variable).clone() else {
             unreachable!("it has the field")
         };
-        let mut fields = record.fields.iter_mut().enumerate();
-        let (at, (_, place)) =
-            fields.find(|(_, (name, _))| name == field).expect("it has the field");
-        if let Some(domain) = record.domains.get(&at).filter(|domain| **domain != pg_type) {
-            Box::pin(self.warn_of_refused_field(field, value.clone(), *domain)).await?;
+        let at =
+            record.fields.iter().position(|(name, _)| name == field).expect("it has the field");
+        if matches!(self.type_of(target.variable), VariableType::Record)
+            && let Some(domain) = self.domain_of_field(&record, at)
+        {
+            Box::pin(self.warn_of_refused_field(field, value.clone(), domain)).await?;
         }
-        *place = value;
+        record.fields.get_mut(at).expect("it has the field").1 = value;
         record.is_null = false;
         self.store(target.variable, RoutineValue::Record(record))
+    }
+
+    /// Returns the domain that the query of a record gave to a field, or else that of a table with the same columns.
+    fn domain_of_field(&self, record: &RecordValue, at: usize) -> Option<PgType> {
+        record.domains.get(&at).copied().or_else(|| {
+            let image = self.session.engine.catalog.image();
+            let table =
+                find_domain_table(&image.catalog, record.fields.iter().map(|(name, _)| name))?;
+            let domain = (*column_domains(Relation::Table(table)).get(at)?)?;
+            let own = record.fields.get(at)?.1.pg_type();
+            (self.session.base_type(domain).oid == own.oid).then_some(domain)
+        })
     }
 
     /// Warns if a field of a `record` variable gets a value that its domain refuses. PostgreSQL gives an error.
@@ -150,7 +165,7 @@ impl Interpreter<'_> {
         domain: PgType,
     ) -> Result<(), Error> {
         if domain == PgType::UNKNOWN {
-            let reader = format!("field \"{field}\" of a record");
+            let reader = format!("the query for field \"{field}\" of a record");
             self.session.waiter.warn_once(lost_domain_warning(&reader));
             return Ok(());
         }

@@ -42,6 +42,8 @@ impl Binder<'_> {
         let sources = values.iter().map(|(_, value)| self.source_of(value)).collect();
         let domains = values.iter().map(|(_, value)| self.domain_of(value)).enumerate();
         let domains = domains.filter_map(|(at, domain)| Some((at, domain?))).collect();
+        let lost = values.iter().enumerate().filter(|(_, (_, value))| self.may_lack_domain(value));
+        let lost_domains = lost.map(|(at, _)| at).collect();
         for (name, value) in values {
             let id = self.add_column(Origin::Input, None);
             self.facts_mut(id).source = self.source_of(&value);
@@ -52,7 +54,12 @@ impl Binder<'_> {
         let relation = Relation::Map { input: Box::new(scan), add };
         Returning {
             rows,
-            query: BoundQuery { sources, domains, ..BoundQuery::new(relation, output) },
+            query: BoundQuery {
+                sources,
+                domains,
+                lost_domains,
+                ..BoundQuery::new(relation, output)
+            },
         }
     }
 }
