@@ -114,14 +114,16 @@ impl<'a> RelationIndex<'a> {
         };
         let elements = self.definition.elements.iter().map(|element| match &element.value {
             IndexValue::Column(stored) => column_text(stored),
-            IndexValue::Expression(expression) => {
-                let text = self.expression_text(expression);
-                let is_bare =
-                    matches!(parse_expression(&text), Ok(Expr::Function(_) | Expr::Collate { .. }));
-                if is_bare { text } else { format!("({text})") }
-            }
+            IndexValue::Expression(expression) => element_text(&self.expression_text(expression)),
         });
         elements.chain(self.definition.included.iter().map(column_text)).collect()
+    }
+
+    /// Returns the text of each element and included column that is an expression.
+    pub(super) fn value_expressions(&self) -> Vec<Option<String>> {
+        let elements = self.definition.elements.iter();
+        let texts = elements.map(|own| own.expression().map(|value| self.expression_text(value)));
+        texts.chain(self.definition.included.iter().map(|_| None)).collect()
     }
 
     /// Returns an expression of the index with the current names of its columns.
@@ -131,16 +133,28 @@ impl<'a> RelationIndex<'a> {
 
     /// Returns the CREATE INDEX statement.
     pub fn create_statement(&self) -> String {
-        let IndexDefinition { name, unique, method, elements, parameters, predicate, included: _ } =
-            &*self.definition;
-        let mut values = self.value_texts();
+        let predicate = self.definition.predicate.as_ref();
+        self.write_statement(
+            &full_name(self.relation.schema(), self.relation.name()),
+            self.value_texts(),
+            predicate.map(|condition| format!("({})", self.expression_text(condition))),
+        )
+    }
+
+    /// Returns the CREATE INDEX statement with these texts of its parts.
+    pub(super) fn write_statement(
+        &self,
+        table: &str,
+        mut values: Vec<String>,
+        predicate: Option<String>,
+    ) -> String {
+        let IndexDefinition { name, unique, method, elements, parameters, .. } = &*self.definition;
         let included = values.split_off(elements.len());
         values.iter_mut().zip(elements).for_each(|(text, element)| append_options(text, element));
         let mut text = format!(
-            "CREATE {}INDEX {} ON {} USING {method} ({})",
+            "CREATE {}INDEX {} ON {table} USING {method} ({})",
             if *unique { "UNIQUE " } else { "" },
             quote_identifier(name),
-            full_name(self.relation.schema(), self.relation.name()),
             values.join(", ")
         );
         for (word, items, next) in
@@ -151,13 +165,15 @@ impl<'a> RelationIndex<'a> {
             }
             text += next;
         }
-        text.extend(
-            predicate
-                .iter()
-                .map(|condition| format!(" WHERE ({})", self.expression_text(condition))),
-        );
+        text.extend(predicate.map(|condition| format!(" WHERE {condition}")));
         text
     }
+}
+
+/// Returns the text of an expression as an element of an index.
+pub(super) fn element_text(text: &str) -> String {
+    let is_bare = matches!(parse_expression(text), Ok(Expr::Function(_) | Expr::Collate { .. }));
+    if is_bare { text.to_owned() } else { format!("({text})") }
 }
 
 /// Finds an index by its name. Without a schema, it is looked up in the search path.

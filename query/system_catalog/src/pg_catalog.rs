@@ -16,8 +16,10 @@
 //! on it. Unique keys appear as indexes and constraints. Tables for features that do not exist here, such as policies
 //! and inheritance, are defined but always empty.
 
+pub(crate) mod attributes;
 pub(super) mod data;
 pub(super) mod database;
+pub mod definitions;
 pub(super) mod descriptions;
 pub mod dump;
 pub mod extensions;
@@ -27,6 +29,7 @@ mod object_names;
 pub mod oid;
 pub(super) mod roles;
 pub mod routines;
+pub(crate) mod row_types;
 pub(super) mod sequences;
 pub(super) mod settings;
 pub(super) mod tables;

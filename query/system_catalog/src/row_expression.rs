@@ -172,6 +172,35 @@ pub fn print_expression(mut expr: Expr) -> String {
     expr.to_string()
 }
 
+/// Returns true for the text of a call or of a number.
+pub(crate) fn is_call_or_number(text: &str) -> bool {
+    text.parse::<i64>().is_ok() || matches!(parse_bare(text), Some(Expr::Function(_)))
+}
+
+/// Returns true for the text of a column's name.
+pub(crate) fn is_column(text: &str) -> bool {
+    matches!(parse_bare(text), Some(Expr::Identifier(_)))
+}
+
+/// Splits the text of an expression into its value and its final COLLATE clause, which may be empty.
+pub(crate) fn split_collation(text: &str) -> (String, String) {
+    match parse_bare(text) {
+        Some(Expr::Collate { expr, collation }) => {
+            (print_expression(*expr), format!(" COLLATE {}", print_name(collation)))
+        }
+        _ => (text.to_owned(), String::new()),
+    }
+}
+
+/// Parses an expression without its outer parentheses.
+fn parse_bare(text: &str) -> Option<Expr> {
+    let mut expr = parse_expression(text).ok()?;
+    while let Expr::Nested(inner) = expr {
+        expr = *inner;
+    }
+    Some(expr)
+}
+
 /// Like [`print_expression`], for a name.
 pub fn print_name(mut name: ObjectName) -> String {
     escape_name(&mut name);

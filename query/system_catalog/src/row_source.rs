@@ -14,7 +14,7 @@ use hypertide_write::{
 use tokio::sync::OnceCell;
 
 use super::{
-    pg_catalog::routines::ListedRoutine,
+    pg_catalog::{oid::SessionCatalog, routines::ListedRoutine},
     typed_row::{TypedBatchBuilder, TypedColumn, TypedRow},
     views::{activity::prepared::StatementList, cursors::CursorDeclaration},
 };
@@ -38,6 +38,8 @@ pub struct SystemTableContext<'a> {
     /// The administrative functions.
     pub routines: &'static [ListedRoutine],
     pub sequences: &'a SequenceReserves,
+    /// Returns the catalog for functions, which can bind stored texts.
+    pub session: &'a (dyn Fn() -> SessionCatalog + Sync),
 }
 
 /// Columns and rows of a system table.

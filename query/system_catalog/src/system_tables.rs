@@ -27,7 +27,9 @@ use self::system_table::DeclaredTable;
 pub(super) use self::system_table::SystemTable;
 use super::{
     pg_catalog::{
-        PG_CATALOG, data, database, descriptions, dump, extensions, indexes,
+        PG_CATALOG, attributes, data, database,
+        definitions::show_sources,
+        descriptions, dump, extensions, indexes,
         oid::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
         roles, routines, sequences, settings, tables, triggers,
     },
@@ -65,8 +67,8 @@ static FUNCTION_TABLES: &[(&str, &dyn RowSource)] = &[
 static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_aggregate", None, Any, &FromImage(routines::aggregates)),
     table(PG_CATALOG, "pg_am", None, Any, &FromImage(database::access_methods)),
-    table(PG_CATALOG, "pg_attrdef", None, Any, &FromImage(tables::defaults)),
-    table(PG_CATALOG, "pg_attribute", Some(1249), Any, &FromImage(tables::attributes)),
+    table(PG_CATALOG, "pg_attrdef", None, Any, &FromImage(attributes::defaults)),
+    table(PG_CATALOG, "pg_attribute", Some(1249), Any, &FromSession(attributes::attributes)),
     table(PG_CATALOG, "pg_auth_members", None, Any, &FromImage(roles::members)),
     table(PG_CATALOG, "pg_authid", Some(1260), Define, &FromImage(roles::authid)),
     table(PG_CATALOG, "pg_available_extension_versions", None, Any, &FromImage(extensions::versions)),
@@ -79,7 +81,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_depend", None, Any, &FromSession(dump::dependencies::dependencies)),
     table(PG_CATALOG, "pg_description", None, Any, &FromImage(descriptions::descriptions)),
     table(PG_CATALOG, "pg_extension", Some(PG_EXTENSION), Any, &FromImage(extensions::installed)),
-    table(PG_CATALOG, "pg_index", Some(2610), Any, &FromImage(indexes::indexes)),
+    table(PG_CATALOG, "pg_index", Some(2610), Any, &FromSession(indexes::indexes)),
     table(PG_CATALOG, "pg_indexes", None, Any, &FromImage(indexes::index_list)),
     table(PG_CATALOG, "pg_language", None, Any, &FromImage(routines::languages)),
     table(PG_CATALOG, "pg_locks", None, Any, &FromSurvey(locks::locks)),
@@ -259,6 +261,22 @@ pub fn function_table(function: &str) -> Option<String> {
     FUNCTION_TABLES.iter().any(|(name, _)| *name == function).then(|| format!("{function}()"))
 }
 
+/// Returns a warning for a table that is always empty, although it can have rows in PostgreSQL with the features that exist here.
+pub fn find_missing_rows(schema: &str, name: &str) -> Option<String> {
+    #[rustfmt::skip]
+    const STARTS: [&str; 20] = [
+        "check_constraint_routine_usage", "data_type_privileges", "role_udt_grants", "sql_", "udt_privileges",
+        "pg_amop", "pg_amproc", "pg_backend_memory_contexts", "pg_config", "pg_conversion", "pg_file_settings",
+        "pg_hba_file_rules", "pg_shmem_allocations", "pg_stat_progress_copy", "pg_stat_sys_", "pg_stat_xact_",
+        "pg_statio_sys_", "pg_statistic", "pg_timezone_abbrevs", "pg_ts_",
+    ];
+    let is_missing = STARTS.iter().any(|start| match start.ends_with('_') {
+        true => name.starts_with(start),
+        false => name == *start,
+    });
+    find_table(schema, name).filter(|_| is_missing).map(|_| format!("{name} is always empty here"))
+}
+
 fn read_function(
     name: &str,
     context: &SystemTableContext<'_>,
@@ -311,7 +329,8 @@ pub async fn read_table(
     let batch = table.rows.compute_batch(context, status.as_ref())?;
     let batch = dump::adjust_rows(name, batch, context)?;
     let batch = table.arrange_columns(&batch, context.snapshot.image.catalog.database_name())?;
-    Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
+    let rows = Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?);
+    show_sources(rows, table.columns(), context.session).map(Some)
 }
 
 #[cfg(test)]

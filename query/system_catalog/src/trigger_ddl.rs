@@ -43,7 +43,7 @@ pub fn parse_condition(columns: &TableSchema, stored: &RowExpression) -> Result<
 }
 
 /// Removes the parentheses that the parser puts around `old.*`.
-pub(super) fn unnest_whole_row(part: &mut Expr) {
+fn unnest_whole_row(part: &mut Expr) {
     if let Expr::Nested(inner) = part
         && matches!(**inner, Expr::QualifiedWildcard(..))
     {

@@ -106,11 +106,13 @@ pub trait TypedRow: Sized {
 pub struct TypedColumn {
     pub name: &'static str,
     pub pg_type: PgType,
+    /// See [`CellType::IS_DEFINITION`].
+    pub is_definition: bool,
 }
 
 impl TypedColumn {
     pub const fn new<T: CellType>(name: &'static str) -> Self {
-        Self { name, pg_type: T::PG_TYPE }
+        Self { name, pg_type: T::PG_TYPE, is_definition: T::IS_DEFINITION }
     }
 
     /// Returns the Arrow field. Its metadata holds PostgreSQL's type if Arrow's does not imply it, as for `name`.

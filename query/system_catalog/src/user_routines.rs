@@ -32,7 +32,7 @@ use super::{
 };
 
 /// First OID of row types, first OID of routines, and the size of both ranges.
-const ROW_TYPES: u32 = 2_100_000_000;
+pub(crate) const ROW_TYPES: u32 = 2_100_000_000;
 const ROUTINES: u32 = ROW_TYPES + OID_COUNT;
 const OID_COUNT: u32 = 23_000_000;
 

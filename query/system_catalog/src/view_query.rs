@@ -94,6 +94,17 @@ pub fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) -> Stri
     write_literals(&text, &find).unwrap_or(text)
 }
 
+/// Returns true if [`current_text`] needs aliases or subqueries to show a source as it was.
+pub(crate) fn has_former_names(catalog: &Catalog, view: AnyView<'_>) -> bool {
+    let Ok(text) = analyse(&view.query.text) else { return false };
+    view.query.sources.iter().any(|source| match catalog.relation(source.relation) {
+        None | Some(Relation::Sequence(_)) => false,
+        Some(own) => {
+            own.name() != source.name || columns_read(&text, &source.name, own) != source.columns
+        }
+    })
+}
+
 /// Adds their schemas to the relations in the literals of a new view, as in `nextval('s')` and `'t'::regclass`.
 pub fn qualify_literals(image: &Image, path: &SearchPath, text: &str) -> Result<String, Error> {
     write_literals(text, &|schema, name| {

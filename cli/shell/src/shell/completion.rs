@@ -88,7 +88,7 @@ impl SqlCompleter {
             .flat_map(|text| text.split(|c| !is_in_name(c) || c == '.'));
         let words: Vec<String> = words.map(|word| quote_literal(&unquoted(word))).collect();
         let sql = format!(
-            "SELECT attname FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_class c ON c.oid = attrelid WHERE relname IN ({})",
+            "SELECT attname FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_class c ON c.oid = attrelid WHERE attnum > 0 AND relname IN ({})",
             words.join(", ")
         );
         self.names(&sql, qualifier, "")
@@ -125,9 +125,11 @@ impl SqlCompleter {
             [.., "\\df" | "\\sf" | "function" | "procedure" | "call"] => {
                 self.names(FUNCTIONS, qualifier, "")
             }
-            [.., "\\dd" | "type" | "domain"] => {
-                self.names("SELECT typname FROM pg_catalog.pg_type", qualifier, " ")
-            }
+            [.., "\\dd" | "type" | "domain"] => self.names(
+                "SELECT typname FROM pg_catalog.pg_type WHERE typcategory NOT IN ('A', 'C')",
+                qualifier,
+                " ",
+            ),
             [
                 ..,
                 "from" | "join" | "into" | "update" | "table" | "truncate" | "copy" | "view"

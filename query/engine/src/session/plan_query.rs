@@ -1,5 +1,6 @@
 //! Plans queries of a session, and evaluates expressions.
 
+mod normal_texts;
 mod ordered_calls;
 pub(crate) mod prepared_literals;
 pub(crate) mod routine_texts;

@@ -56,7 +56,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::named_tables::{Found, FoundRelation, Name, look_up};
 use super::{
     frame::{CatalogUse, Frame},
-    plan_query::routine_texts::deparse_body,
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     routine_bodies::QueryBodies,
     routine_code::RoutineCode,
@@ -308,12 +307,12 @@ impl Schema for SessionSchema<'_> {
     /// Finds a function of the session. Functions of PostgreSQL have the argument and result types of its catalog; if there is
     /// a kernel, that one computes them.
     fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction> {
-        let Frame { snapshot, path, rights, engine, .. } = self.frame;
+        let snapshot = &self.frame.snapshot;
         let names_types = pg_catalog::user_types::TYPE_NAME_FUNCTIONS.contains(&name);
         if names_types {
             self.frame.note_catalog_use(CatalogUse::Definitions);
             let defined = &snapshot.image.catalog;
-            (defined.user_types().next().is_some() || defined.routines().next().is_some())
+            (defined.user_types().next().is_some() || defined.relations().next().is_some())
                 .then_some(())?;
         }
         let names_routines = pg_catalog::user_routines::ROUTINE_NAME_FUNCTIONS.contains(&name);
@@ -321,22 +320,8 @@ impl Schema for SessionSchema<'_> {
             self.frame.note_catalog_use(CatalogUse::Definitions);
             snapshot.image.catalog.routines().next()?;
         }
-        let found = session_functions::find(name, self.frame).or_else(|| {
-            pg_catalog::find_function(name, || {
-                let frame = self.frame.clone();
-                pg_catalog::oid::SessionCatalog {
-                    image: Arc::clone(snapshot.defining()),
-                    path: path.clone(),
-                    rights: Arc::clone(rights),
-                    routines: engine.routines,
-                    sequences: Arc::clone(&engine.sequences),
-                    chunk_oids: Default::default(),
-                    deparse: Box::new(move |routine| {
-                        sequences::wait_for(deparse_body(&frame, routine))
-                    }),
-                }
-            })
-        })?;
+        let found = session_functions::find(name, self.frame)
+            .or_else(|| pg_catalog::find_function(name, || self.frame.session_catalog()))?;
         let udf = Arc::new(found.udf);
         self.frame.note_catalog_use(CatalogUse::Content);
         if let Some(ConversionTypes { argument, result }) = found.conversion {
@@ -458,7 +443,10 @@ impl Schema for SessionSchema<'_> {
     fn system_column(&self, schema: &str, table: &str, column: &str) -> Option<(u32, PgType)> {
         let (value, pg_type) = match (column, system_tables::table_oid(schema, table)) {
             ("tableoid", Some(oid)) => (oid, PgType::OID),
-            ("xmin", Some(_)) => (pg_catalog::oid::FROZEN_XID, PgType::XID),
+            ("xmin", Some(_)) => {
+                self.frame.warn(format!("xmin of {table} is always 2, so it shows no change"));
+                (pg_catalog::oid::FROZEN_XID, PgType::XID)
+            }
             ("tableoid", None) => {
                 let table = self.frame.snapshot.defining().catalog.table_named(schema, table);
                 (

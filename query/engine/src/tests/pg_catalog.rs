@@ -219,7 +219,7 @@ fn psql_describes_a_table() {
         client.rows(COLUMNS),
         [
             "time,timestamp with time zone,NULL,t,NULL,,",
-            "place,character varying(20),'here',f,NULL,,",
+            "place,character varying(20),'here'::character varying,f,NULL,,",
             "level,numeric(8,2),NULL,f,NULL,,",
         ]
     );

@@ -16,6 +16,7 @@
 
 mod catalog_star;
 mod change;
+pub mod deparse;
 mod expression;
 mod names;
 mod operand;
@@ -171,7 +172,7 @@ pub struct Binder<'a> {
     lost_domains: RefCell<BTreeSet<u32>>,
     routines: routine::RoutineState,
     /// The meanings of expressions; `None` unless the statement is deparsed.
-    notes: Option<routine::deparse::ExpressionNotes>,
+    notes: Option<deparse::ExpressionNotes>,
     depth: usize,
 }
 

@@ -6,7 +6,6 @@
 //! ```
 
 mod body;
-pub mod deparse;
 mod inline;
 mod resolve;
 

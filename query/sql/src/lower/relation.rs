@@ -70,16 +70,22 @@ impl Lowering<'_> {
         let schema = source.schema();
         // The plan reads each column once.
         let positions: BTreeMap<usize, ()> = scan.columns.iter().map(|(_, at)| (*at, ())).collect();
-        let plan = TableScanBuilder::new(name.clone(), source)
-            .with_projection(Some(positions.into_keys().collect()))
-            .build()?;
+        let plan = match source.get_logical_plan() {
+            // As a part of this plan, it computes its columns only for the rows that filters keep.
+            Some(own) => LogicalPlanBuilder::new(own.into_owned()).alias(name.clone())?.build()?,
+            None => LogicalPlan::TableScan(
+                TableScanBuilder::new(name.clone(), Arc::clone(&source))
+                    .with_projection(Some(positions.into_keys().collect()))
+                    .build()?,
+            ),
+        };
         let column = |(id, at): &(ColumnId, usize)| {
             let field = schema.fields().get(*at);
             let field = field.ok_or_else(|| Error::of("XX000", "a table has no such column"))?;
             Ok((*id, Column::new(Some(name.clone()), field.name())))
         };
         let columns = scan.columns.iter().map(column).collect::<Result<BTreeMap<_, _>, Error>>()?;
-        let rows = Rows::new(LogicalPlan::TableScan(plan), columns);
+        let rows = Rows::new(plan, columns);
         // A computed column could otherwise have the same name.
         match rows.columns.values().any(|column| is_computed_name(&column.name)) {
             true => self.renamed_table(rows),

@@ -76,7 +76,7 @@ typed_row! {
         typtypmod: Int4,
         typndims: Int4,
         typcollation: Oid,
-        typdefault: Option<Text>,
+        typdefault: Option<Definition>,
         typsubscript: RegProc,
         typinput: RegProc,
         typoutput: RegProc,
@@ -94,12 +94,13 @@ typed_row! {
 
 pub(crate) fn types(image: &Image) -> Vec<TypeRow> {
     let own = image.catalog.user_types().flat_map(|own| super::user_types::type_rows(image, own));
+    let of_rows = image.catalog.relations().filter_map(super::row_types::RowType::of);
     catalog()
         .types()
         .iter()
         .map(type_row)
         .chain(own)
-        .chain(super::user_routines::row_type_rows(image))
+        .chain(of_rows.flat_map(|own| own.type_rows(image)))
         .collect()
 }
 

@@ -14,13 +14,10 @@ use hypertide_planner::catalog_function::entry::{
 use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
-    descriptions,
-    dump::{JobView, portable_text},
-    object_names,
+    definitions, descriptions, object_names,
     oid::{self, SessionCatalog},
     roles, sequences, triggers, user_routines, user_types,
 };
-use crate::{foreign_key_ddl, row_expression, user_types::domains::check_clause};
 
 type Values<'a> = &'a [ScalarValue];
 
@@ -49,11 +46,7 @@ const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     function("pg_relation_is_publishable", Flag(|_, _| Some(false))),
     function("pg_get_userbyid", Text(userbyid)),
     function("format_type", Text(user_types::format_type)),
-    // Expressions are stored as text.
-    function(
-        "pg_get_expr",
-        CheckedText(|image, values| portable_text::of_expression(image, text(values, 0))),
-    ),
+    function("pg_get_expr", CheckedText(definitions::of_expression)),
     function("pg_encoding_to_char", Text(encoding_name)),
     function("obj_description", Text(descriptions::of_object)),
     function("col_description", Text(descriptions::of_column)),
@@ -66,29 +59,19 @@ const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     ),
     // No session sees the temporary schema of another one.
     function("pg_is_other_temp_schema", Flag(|_, values| number(values, 0).and(Some(false)))),
-    function(
-        "pg_get_constraintdef",
-        CheckedText(|image, values| {
-            portable_text::of_expression(image, constraint_definition(image, values))
-        }),
-    ),
-    function(
-        "pg_get_indexdef",
-        CheckedText(|image, values| {
-            portable_text::of_expression(image, index_definition(image, values))
-        }),
-    ),
-    function("pg_get_viewdef", CheckedText(view_definition)),
+    function("pg_get_constraintdef", CheckedText(definitions::of_constraint)),
+    function("pg_get_indexdef", CheckedText(definitions::of_index)),
+    function("pg_get_viewdef", CheckedText(definitions::of_view)),
     function("pg_get_statisticsobjdef_columns", Text(|_, _| None)),
-    function("pg_get_function_arguments", Text(user_routines::arguments::<true>)),
-    function("pg_get_function_identity_arguments", Text(user_routines::arguments::<false>)),
-    function("pg_get_function_result", Text(user_routines::result)),
-    function("pg_get_function_arg_default", Text(user_routines::argument_default)),
+    function("pg_get_function_arguments", CheckedText(user_routines::arguments::<true>)),
+    function("pg_get_function_identity_arguments", CheckedText(user_routines::arguments::<false>)),
+    function("pg_get_function_result", CheckedText(user_routines::result)),
+    function("pg_get_function_arg_default", CheckedText(user_routines::argument_default)),
     function("pg_get_function_sqlbody", CheckedText(user_routines::standard_body)),
     function("to_regproc", Oid(|image, values| user_routines::name_in(image, values).ok()?)),
     input("regprocin", PgType::REGPROC, CheckedOid(user_routines::name_in)),
     output("regprocout", PgType::REGPROC, Text(user_routines::name_out)),
-    function("pg_get_ruledef", CheckedText(rule_definition)),
+    function("pg_get_ruledef", CheckedText(definitions::of_rule)),
     function("pg_get_triggerdef", CheckedText(triggers::definition)),
     function("pg_get_functiondef", CheckedText(user_routines::definition)),
     function("pg_get_partition_constraintdef", Text(|_, _| None)),
@@ -120,63 +103,6 @@ const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     input("regtypein", PgType::REGTYPE, CheckedOid(user_types::type_in)),
     output("regtypeout", PgType::REGTYPE, Text(user_types::type_out)),
 ];
-
-fn constraint_definition(image: &SessionCatalog, values: Values<'_>) -> Option<String> {
-    let wanted = number(values, 0)?;
-    if let Some((_, table, check)) = oid::checks(image).find(|(oid, ..)| *oid == wanted) {
-        return Some(format!(
-            "CHECK ({}){}",
-            row_expression::current_text(&table.columns, &check.condition),
-            if check.is_unvalidated { " NOT VALID" } else { "" }
-        ));
-    }
-    if let Some((.., check)) = oid::domain_checks(image).find(|(oid, ..)| *oid == wanted) {
-        return Some(check_clause(check));
-    }
-    if let Some((_, link)) = oid::foreign_keys(image).find(|(oid, _)| *oid == wanted) {
-        return Some(foreign_key_ddl::definition(
-            link,
-            &oid::name(image, oid::of_table(link.parent))?,
-        ));
-    }
-    let index = oid::index(image, wanted).filter(|index| index.definition.unique)?;
-    let kind = if index.is_primary() { "PRIMARY KEY" } else { "UNIQUE" };
-    Some(format!("{kind}{} ({})", index.nulls_clause(), index.value_texts().join(", ")))
-}
-
-fn view_definition(
-    image: &SessionCatalog,
-    values: Values<'_>,
-) -> Result<Option<String>, hypertide_runtime::Error> {
-    let view = text(values, 0).and_then(|name| oid::relation_named(image, &name)?.as_view());
-    let of_system = || oid::view(oid::of_name(image, &text(values, 0)?)?)?.definition();
-    let of_jobs =
-        || JobView::find(&image.catalog, number(values, 0)?).map(|_| JobView::QUERY.into());
-    let text = view.map(|view| portable_text::of_view(image, view)).transpose()?;
-    Ok(text.or_else(of_system).or_else(of_jobs))
-}
-
-fn rule_definition(
-    image: &SessionCatalog,
-    values: Values<'_>,
-) -> Result<Option<String>, hypertide_runtime::Error> {
-    let name = number(values, 0).and_then(|view| oid::name(image, view));
-    Ok(name.zip(view_definition(image, values)?).map(|(name, query)| {
-        format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}")
-    }))
-}
-
-/// Returns the definition of an index, or of its column with the number in the second argument.
-fn index_definition(image: &SessionCatalog, values: Values<'_>) -> Option<String> {
-    let index = oid::index(image, number(values, 0)?)?;
-    Some(match number(values, 1) {
-        None | Some(0) => index.create_statement(),
-        Some(wanted) => {
-            let column = index.value_texts().into_iter().zip(1..).find(|(_, at)| *at == wanted);
-            column.map(|(name, _)| name).unwrap_or_default()
-        }
-    })
-}
 
 /// Finds a function by its name.
 pub fn find(name: &str, relations: impl Fn() -> SessionCatalog) -> Option<FunctionInContext> {

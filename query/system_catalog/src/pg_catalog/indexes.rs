@@ -8,11 +8,13 @@ use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
     data::{TypeDetails, operator_class},
-    oid,
+    definitions::{DefinitionSource, find_type},
+    oid::{self, SessionCatalog},
 };
 use crate::{
     columns::ColumnDescription,
     indexes::RelationIndex,
+    row_source::SystemTableContext,
     typed_row::{signed, typed_row},
 };
 
@@ -43,11 +45,12 @@ typed_row! {
     }
 }
 
-pub(crate) fn indexes(image: &Image) -> Vec<IndexRow> {
-    RelationIndex::all(&image.catalog).map(|index| index_row(image, &index)).collect()
+pub(crate) fn indexes(context: &SystemTableContext<'_>) -> Vec<IndexRow> {
+    let session = (context.session)();
+    RelationIndex::all(&session.catalog).map(|index| index_row(&session, &index)).collect()
 }
 
-fn index_row(image: &Image, index: &RelationIndex<'_>) -> IndexRow {
+fn index_row(image: &SessionCatalog, index: &RelationIndex<'_>) -> IndexRow {
     let hints = image.catalog.storage_hints(index.relation.id());
     let elements = &index.definition.elements;
     let positions = index.column_positions();
@@ -56,7 +59,7 @@ fn index_row(image: &Image, index: &RelationIndex<'_>) -> IndexRow {
     let flags =
         |element: &IndexElement| i64::from(element.descending) + 2 * i64::from(element.nulls_first);
     let method = oid::of_index_method(&index.definition.method);
-    let columns = index_columns(index);
+    let columns = index_columns(image, index);
     let typed = elements.iter().zip(columns.iter().map(|(_, pg_type)| *pg_type));
     IndexRow {
         indcollation: typed
@@ -92,16 +95,18 @@ fn index_row(image: &Image, index: &RelationIndex<'_>) -> IndexRow {
     }
 }
 
-/// Returns the names and types of an index's columns. The catalog does not keep the type of an expression, which counts as a
-/// text.
-pub(super) fn index_columns(index: &RelationIndex<'_>) -> Vec<(String, PgType)> {
+/// Returns the names and types of an index's columns.
+pub(super) fn index_columns(
+    session: &SessionCatalog,
+    index: &RelationIndex<'_>,
+) -> Vec<(String, PgType)> {
     let of_table = ColumnDescription::all(index.relation);
     let mut columns: Vec<(String, PgType)> = Vec::new();
     for (position, text) in index.column_positions().into_iter().zip(index.value_texts()) {
         let function = text.split_once('(').map(|(name, _)| name).filter(|name| !name.is_empty());
         let (stem, pg_type) = match position.and_then(|at| of_table.get(at)) {
             Some(column) => (column.name, column.pg_type),
-            None => (function.unwrap_or("expr"), PgType::TEXT),
+            None => (function.unwrap_or("expr"), find_type(session, index.relation, &text)),
         };
         let mut names = std::iter::once(stem.to_owned())
             .chain((1_u32..).map(|number| format!("{stem}{number}")));
@@ -118,7 +123,7 @@ typed_row! {
         tablename: Name,
         indexname: Name,
         tablespace: Option<Name> = None,
-        indexdef: Text,
+        indexdef: Definition,
     }
 }
 
@@ -127,7 +132,7 @@ pub(crate) fn index_list(image: &Image) -> Vec<IndexListRow> {
         schemaname: index.relation.schema().into(),
         tablename: index.relation.name().into(),
         indexname: index.name().into(),
-        indexdef: index.create_statement(),
+        indexdef: DefinitionSource::Index(oid::of_index(&index)),
     });
     rows.collect()
 }

@@ -11,10 +11,12 @@ use hypertide_sql::{
 };
 
 use super::{
-    database, extensions,
+    attributes, database, extensions,
     functions::{number, text},
     oid::{self, SessionCatalog},
-    roles, routines, tables, user_routines,
+    roles, routines,
+    row_types::RowType,
+    tables, user_routines,
 };
 use crate::{user_routines::routine_oid, user_types::sql_name};
 
@@ -178,18 +180,23 @@ pub(super) fn describe_object(
         Some("pg_type") => object
             .try_into()
             .ok()
-            .map(|oid| format!("type {}", sql_name(&relations.catalog, PgType::of(oid)))),
+            .map(|oid| match RowType::with_oid(relations, oid) {
+                Some(own) => own.shown_name(relations),
+                None => sql_name(&relations.catalog, PgType::of(oid)),
+            })
+            .map(|name| format!("type {name}")),
         Some("pg_namespace") => {
             schema_out(relations, &[object.into()]).map(|name| format!("schema {name}"))
         }
-        Some("pg_attrdef") => {
-            tables::defaults(relations).into_iter().find(|row| row.oid == object).and_then(|row| {
+        Some("pg_attrdef") => attributes::defaults(relations)
+            .into_iter()
+            .find(|row| row.oid == object)
+            .and_then(|row| {
                 Some(format!(
                     "default value for {}",
                     describe_relation(relations, row.adrelid, row.adnum)?
                 ))
-            })
-        }
+            }),
         Some("pg_constraint") => tables::constraints(relations)
             .into_iter()
             .find(|row| row.oid == object)

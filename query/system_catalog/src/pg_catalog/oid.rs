@@ -76,7 +76,7 @@ pub struct SessionCatalog {
     pub routines: &'static [ListedRoutine],
     pub sequences: Arc<SequenceReserves>,
     pub chunk_oids: ChunkOidIndex,
-    pub deparse: super::user_routines::BodyDeparser,
+    pub binder: Box<dyn super::definitions::TextBinder>,
 }
 
 impl SessionCatalog {
@@ -111,7 +111,7 @@ pub fn of_table(table: &Table) -> i64 {
 }
 
 /// Returns every check with its OID and its table.
-pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &CheckConstraint)> {
+pub(crate) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &CheckConstraint)> {
     image.catalog.tables().flat_map(|table| {
         let first = table.id.0 * CHECKS_OF_TABLE;
         let checks = (0..).zip(&table.columns.checks);
@@ -122,7 +122,7 @@ pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &Check
 }
 
 /// Returns every check of a domain with its OID and its domain.
-pub(super) fn domain_checks(image: &Image) -> impl Iterator<Item = (i64, &UserType, &DomainCheck)> {
+pub(crate) fn domain_checks(image: &Image) -> impl Iterator<Item = (i64, &UserType, &DomainCheck)> {
     image.catalog.domains().flat_map(|(own, domain)| {
         let first = CHECKS.saturating_add_unsigned(own.id.0 * CHECKS_OF_TABLE);
         (first..).zip(&domain.checks).map(move |(oid, check)| (oid, own, check))
@@ -193,7 +193,7 @@ pub(super) fn of_index_method(method: &str) -> i64 {
 }
 
 /// Returns the OID of a schema.
-pub(super) fn of_schema(name: &str) -> i64 {
+pub(crate) fn of_schema(name: &str) -> i64 {
     match name {
         "pg_catalog" => 11,
         "public" => 2200,

@@ -1,4 +1,4 @@
-//! Relations in `pg_catalog`, with their columns and constraints.
+//! Relations in `pg_catalog`, with their constraints.
 
 use hypertide_meta::{
     Image,
@@ -6,21 +6,18 @@ use hypertide_meta::{
 };
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::access::SUPERUSER;
-use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
+use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
-    data::{TypeDetails, equality_operator},
-    indexes::index_columns,
-    oid, roles,
+    data::equality_operator, definitions::DefinitionSource, oid, roles, row_types::RowType,
 };
 use crate::{
-    columns::{ColumnDescription, older_value},
+    columns::ColumnDescription,
     indexes::{RelationIndex, constraint_keys},
     row_expression,
     row_source::SystemTableContext,
     table_ddl::storage_clauses::option_array,
     typed_row::{signed, typed_row},
-    view_query,
     views::statistics::relations::estimate_size,
 };
 
@@ -30,7 +27,7 @@ typed_row! {
         oid: Oid,
         relname: Name,
         relnamespace: Oid,
-        reltype: Oid = 0,
+        reltype: Oid,
         reloftype: Oid = 0,
         relowner: Oid,
         relam: Oid,
@@ -69,6 +66,7 @@ pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
     let indexes = RelationIndex::all(&image.catalog).map(|index| ClassRow {
         oid: oid::of_index(&index),
         relname: index.name().into(),
+        reltype: 0,
         relnamespace: oid::of_schema(index.relation.schema()),
         relowner: roles::of_owner(image, index.relation.owner()),
         relacl: None,
@@ -91,6 +89,7 @@ pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
     let views = oid::system_tables().map(|(oid, view)| ClassRow {
         oid,
         relname: view.name.into(),
+        reltype: 0,
         relnamespace: oid::of_schema(view.schema),
         relowner: oid::ROLE,
         relacl: None,
@@ -127,6 +126,7 @@ fn relation_class(context: &SystemTableContext<'_>, relation: Relation<'_>) -> C
     ClassRow {
         oid,
         relname: relation.name().into(),
+        reltype: RowType::of(relation).map_or(0, RowType::oid),
         relnamespace: oid::of_schema(relation.schema()),
         relowner: roles::of_owner(image, relation.owner()),
         relacl: roles::access_lists::of_relation(image, relation.id()),
@@ -333,143 +333,6 @@ fn foreign_constraint(image: &Image, oid: i64, link: TableLink<'_>) -> Constrain
 }
 
 typed_row! {
-    /// Row of `pg_attribute`.
-    pub(crate) struct AttributeRow {
-        attrelid: Oid,
-        attname: Name,
-        atttypid: Oid,
-        attlen: Int2,
-        attnum: Int2,
-        attndims: Int4,
-        atttypmod: Int4,
-        attnotnull: Bool,
-        atthasdef: Bool,
-        attidentity: Char,
-        attgenerated: Char,
-        attisdropped: Bool = false,
-        attislocal: Bool = true,
-        attinhcount: Int4 = 0,
-        attcollation: Oid,
-        attstorage: Char,
-        attcompression: Char,
-        attstattarget: Int4,
-        attacl: Option<AclArray> = None,
-        attoptions: Option<TextArray>,
-        attfdwoptions: Option<TextArray> = None,
-        attcacheoff: Int4 = -1,
-        attbyval: Bool,
-        attalign: Char,
-        atthasmissing: Bool,
-        attmissingval: Option<TextArray>,
-    }
-}
-
-pub(crate) fn attributes(image: &Image) -> Vec<AttributeRow> {
-    let mut rows: Vec<_> = image
-        .catalog
-        .relations()
-        .flat_map(|relation| relation_attributes(image, relation))
-        .collect();
-    for index in RelationIndex::all(&image.catalog) {
-        for (number, (name, pg_type)) in (1_i64..).zip(index_columns(&index)) {
-            let column = ColumnDescription::plain(&name, pg_type);
-            rows.push(attribute(oid::of_index(&index), number, &column));
-        }
-    }
-    for (oid, view) in oid::system_tables() {
-        for (number, column) in (1_i64..).zip(view.describe_columns()) {
-            rows.push(attribute(oid, number, &column));
-        }
-    }
-    rows
-}
-
-fn relation_attributes(image: &Image, relation: Relation<'_>) -> Vec<AttributeRow> {
-    let columns = (1..).zip(ColumnDescription::all(relation));
-    let mut rows: Vec<_> = columns
-        .map(|(number, column)| attribute(oid::of_relation(relation.id()), number, &column))
-        .collect();
-    let hints = &image.catalog.storage_hints(relation.id()).columns;
-    let letter = |word: &String| if word == "extended" { Some('x') } else { word.chars().next() };
-    for (row, column) in rows.iter_mut().zip(relation.columns()) {
-        row.attcollation =
-            super::user_types::domain_collation(image, row.atttypid, row.attcollation);
-        let stored =
-            image.catalog.table(relation.id()).and_then(|table| table.columns.column(&column.name));
-        row.attmissingval =
-            stored.and_then(|column| older_value(image, column)).map(|text| vec![text]);
-        row.atthasmissing = row.attmissingval.is_some();
-        if let Some(hints) = hints.get(&column.stored) {
-            row.attstattarget = hints.statistics_target.map_or(row.attstattarget, i64::from);
-            row.attstorage = hints.storage.as_ref().and_then(letter).unwrap_or(row.attstorage);
-            row.attcompression =
-                hints.compression.as_ref().and_then(letter).unwrap_or(row.attcompression);
-            row.attcollation =
-                super::data::column_collation(hints.collation.as_deref(), row.attcollation);
-            row.attoptions = option_array(&hints.parameters);
-        }
-    }
-    rows
-}
-
-/// Returns every column with the OID of its relation and its number there.
-fn numbered_columns(image: &Image) -> impl Iterator<Item = (i64, i64, ColumnDescription<'_>)> {
-    image.catalog.relations().flat_map(|relation| {
-        let oid = oid::of_relation(relation.id());
-        (1..)
-            .zip(ColumnDescription::all(relation))
-            .map(move |(number, column)| (oid, number, column))
-    })
-}
-
-fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> AttributeRow {
-    let PgType { oid, modifier } = column.declared_type();
-    let entry = catalog().type_entry(column.pg_type.oid);
-    let is_generated = column.generation_expression.is_some();
-    let details = TypeDetails::of(column.pg_type);
-    AttributeRow {
-        attrelid: relation,
-        attname: column.name.into(),
-        atttypid: oid.into(),
-        attlen: entry.map_or(-1, |entry| entry.length.into()),
-        attnum: number,
-        attcollation: details.collation,
-        attstorage: details.storage,
-        attcompression: '\0',
-        attstattarget: -1,
-        attoptions: None,
-        atthasmissing: false,
-        attmissingval: None,
-        attalign: details.alignment,
-        attbyval: entry.is_some_and(|entry| matches!(entry.length, 1 | 2 | 4 | 8)),
-        attndims: catalog().type_entry(oid).is_some_and(|entry| entry.category == 'A').into(),
-        atttypmod: modifier.into(),
-        attnotnull: !column.nullable,
-        atthasdef: column.default.is_some() || is_generated,
-        attidentity: column.identity_always.map_or('\0', |always| if always { 'a' } else { 'd' }),
-        attgenerated: if is_generated { 's' } else { '\0' },
-    }
-}
-
-typed_row! {
-    /// Row of `pg_attrdef`.
-    pub(crate) struct ColumnDefaultRow {
-        oid: Oid,
-        adrelid: Oid,
-        adnum: Int2,
-        adbin: NodeTree,
-    }
-}
-
-pub(crate) fn defaults(image: &Image) -> Vec<ColumnDefaultRow> {
-    let rows = numbered_columns(image).filter_map(|(oid, adnum, column)| {
-        let adbin = column.default.or(column.generation_expression)?;
-        Some(ColumnDefaultRow { oid: oid::of_default(oid, adnum), adrelid: oid, adnum, adbin })
-    });
-    rows.collect()
-}
-
-typed_row! {
     /// Row of `pg_tables`.
     pub(crate) struct TableListRow {
         schemaname: Name,
@@ -510,23 +373,23 @@ typed_row! {
         schemaname: Name,
         viewname: Name,
         viewowner: Name,
-        definition: Option<Text>,
+        definition: Definition,
     }
 }
 
 pub(crate) fn view_list(image: &Image) -> Vec<ViewListRow> {
     let system =
-        oid::system_tables().filter(|(_, view)| view.is_view()).map(|(_, view)| ViewListRow {
+        oid::system_tables().filter(|(_, view)| view.is_view()).map(|(oid, view)| ViewListRow {
             schemaname: view.schema.into(),
             viewname: view.name.into(),
             viewowner: SUPERUSER.into(),
-            definition: view.definition(),
+            definition: DefinitionSource::View(oid),
         });
     let defined = image.catalog.views().map(|view| ViewListRow {
         schemaname: view.header.schema.clone(),
         viewname: view.header.name.clone(),
         viewowner: view.header.owner.clone(),
-        definition: Some(view_query::current_text(&image.catalog, view) + ";"),
+        definition: DefinitionSource::View(oid::of_relation(view.id)),
     });
     system.chain(defined).collect()
 }
@@ -540,7 +403,7 @@ typed_row! {
         tablespace: Option<Name> = None,
         hasindexes: Bool,
         ispopulated: Bool,
-        definition: Text,
+        definition: Definition,
     }
 }
 
@@ -553,7 +416,7 @@ pub(crate) fn materialized_list(image: &Image) -> Vec<MaterializedListRow> {
             matviewowner: table.owner.clone(),
             hasindexes: has_indexes(image, view.relation),
             ispopulated: !table.is_unpopulated(),
-            definition: view_query::current_text(&image.catalog, view) + ";",
+            definition: DefinitionSource::View(oid::of_table(table)),
         })
     });
     rows.collect()

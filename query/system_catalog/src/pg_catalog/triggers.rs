@@ -1,7 +1,5 @@
 //! `pg_trigger`, `pg_get_triggerdef`, and the views of triggers in `information_schema`.
 
-use std::ops::ControlFlow;
-
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
@@ -13,19 +11,17 @@ use hypertide_proto::{
     trigger::{TriggerEvent, TriggerMode},
 };
 use hypertide_runtime::{Error, access::Object};
-use hypertide_sql::parser::{parse_expression, tree_walk::walk_expressions_mut};
-use sqlparser::ast::Expr;
 
 use super::{
-    dump::{portable_text, restore_steps},
+    definitions::{DefinitionSource, show_condition},
+    dump::restore_steps,
     functions::number,
     oid::{self, SessionCatalog},
 };
 use crate::{
-    row_expression::print_expression,
     row_source::SystemTableContext,
     search_path::SearchPath,
-    trigger_ddl::{TriggerText, unnest_whole_row},
+    trigger_ddl::TriggerText,
     typed_row::{signed, typed_row},
     user_routines::{UserRoutines, routine_oid},
 };
@@ -131,11 +127,10 @@ pub(super) fn definition(
         return Ok(restore_steps::trigger_definition(image, values));
     };
     let mut text = shown_text(image, &image.path, table, trigger);
-    text.condition = portable_text::of_expression(image, text.condition)?;
-    if values.get(1) == Some(&ScalarValue::Boolean(Some(true))) {
+    let is_pretty = values.get(1) == Some(&ScalarValue::Boolean(Some(true)));
+    text.condition = show_condition(image, table, trigger, is_pretty)?;
+    if is_pretty {
         text.table_name = oid::name(image, oid::of_table(table)).expect("the table is visible");
-    } else {
-        text.condition = text.condition.map(in_parentheses);
     }
     Ok(Some(text.definition()))
 }
@@ -151,39 +146,6 @@ fn shown_text<'a>(
     text
 }
 
-/// Puts each operation in parentheses, as PostgreSQL prints it.
-fn in_parentheses(condition: String) -> String {
-    let Ok(mut parsed) = parse_expression(&condition) else { return condition };
-    let _ = walk_expressions_mut(&mut parsed, |part| {
-        unnest_whole_row(part);
-        if let Expr::BinaryOp { left, op, right } = part {
-            // A chain of one operator stays flat, however long it is.
-            if !matches!(&**left, Expr::BinaryOp { op: inner, .. } if inner == op) {
-                nest_operation(left);
-            }
-            nest_operation(right);
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    nest_operation(&mut parsed);
-    print_expression(parsed)
-}
-
-fn nest_operation(value: &mut Expr) {
-    let is_operation = matches!(
-        value,
-        Expr::BinaryOp { .. }
-            | Expr::UnaryOp { .. }
-            | Expr::IsNull(_)
-            | Expr::IsNotNull(_)
-            | Expr::IsDistinctFrom(..)
-            | Expr::IsNotDistinctFrom(..)
-    );
-    if is_operation {
-        *value = Expr::Nested(Box::new(value.clone()));
-    }
-}
-
 typed_row! {
     /// Row of `information_schema.triggers`, for one event.
     pub(crate) struct TriggerEventRow {
@@ -193,7 +155,7 @@ typed_row! {
         event_object_schema: Text,
         event_object_table: Text,
         action_order: Int4,
-        action_condition: Option<Text>,
+        action_condition: Definition,
         action_statement: Text,
         action_orientation: Text,
         action_timing: Text,
@@ -223,7 +185,7 @@ pub(crate) fn trigger_events(context: &SystemTableContext<'_>) -> Vec<TriggerEve
                 event_object_schema: table.schema.clone(),
                 event_object_table: table.name.clone(),
                 action_order: signed(alike.count()),
-                action_condition: text.condition.clone().map(in_parentheses),
+                action_condition: DefinitionSource::Trigger(trigger_oid(table, trigger)),
                 action_statement: text.call(),
                 action_orientation: clauses.level().into(),
                 action_timing: clauses.timing().into(),

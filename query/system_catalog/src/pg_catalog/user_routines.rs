@@ -1,30 +1,24 @@
-//! The routines of users in `pg_proc`, their row types in `pg_type`, and the functions that describe any routine.
+//! The routines of users in `pg_proc`, and the functions that describe any routine.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
     catalog::{AclObject, Routine},
 };
-use hypertide_proto::{
-    ids::TableId,
-    routine::{
-        DEFAULT_COST, DEFAULT_ROWS, ParallelSafety, ParameterMode, RoutineKind, RoutineType,
-        RoutineVolatility,
-    },
+use hypertide_proto::routine::{
+    DEFAULT_COST, DEFAULT_ROWS, ParallelSafety, ParameterMode, RoutineKind, RoutineVolatility,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{
+    binder::routine::value_type,
     parser::definition::routine::RoutineName,
-    pg_types::{
-        catalog::{Procedure, catalog, variadic_element},
-        pg_type::PgType,
-    },
+    pg_types::catalog::{Procedure, catalog, variadic_element},
 };
 
 use super::{
-    database::{TypeRow, type_row},
+    definitions::{default_tree, show_tree},
     dump::portable_text,
     functions::{number, text},
     oid::{self, SessionCatalog},
@@ -35,14 +29,12 @@ use crate::{
     routine_ddl::RoutineWriter,
     typed_row::signed,
     user_routines::{
-        UserRoutines, routine_of_oid, routine_oid, row_relation, row_types,
-        standard_body::current_definition, type_oid,
+        UserRoutines, routine_of_oid, routine_oid, standard_body::current_definition, type_oid,
     },
+    user_types::domains::base_type,
     view_query::full_name,
 };
 
-/// Returns the standard body of a routine in its normal form, for which a session must bind it.
-pub(crate) type BodyDeparser = Box<dyn Fn(&Routine) -> Result<String, Error> + Send + Sync>;
 type Values<'a> = &'a [ScalarValue];
 
 /// Functions that take the place of their kernels in a database with routines of users.
@@ -121,73 +113,66 @@ const fn mode_letter(mode: ParameterMode) -> char {
     }
 }
 
-/// Returns the rows of `pg_type` for the row types in signatures. Nothing else can have such a type.
-pub(super) fn row_type_rows(image: &Image) -> impl Iterator<Item = TypeRow> {
-    let record = catalog().type_entry(PgType::RECORD.oid).expect("it is built in");
-    let ids: BTreeSet<TableId> = image.catalog.routines().flat_map(row_types).collect();
-    ids.into_iter().map(|id| row_relation(&image.catalog, id)).map(move |relation| TypeRow {
-        oid: type_oid(RoutineType::Row(relation.id())).into(),
-        typname: relation.name().to_owned(),
-        typnamespace: oid::of_schema(relation.schema()),
-        typowner: roles::of_owner(image, relation.owner()),
-        typtype: 'c',
-        typcategory: 'C',
-        typrelid: oid::of_relation(relation.id()),
-        typarray: 0,
-        ..type_row(record)
-    })
-}
-
-/// Returns the name of a row type; `None` for other types.
-pub(super) fn row_type_name(relations: &SessionCatalog, oid: u32) -> Option<String> {
-    catalog().type_entry(oid).is_none().then_some(())?;
-    let mut used = relations.catalog.routines().flat_map(row_types).map(RoutineType::Row);
-    used.find(|own| type_oid(*own) == oid).map(|own| relations.user_routines().type_name(own))
-}
-
-/// Describes the routine whose OID is the first value.
+/// Describes the routine whose OID is the first value. Its defaults get their normal form if the description shows them.
 fn describe(
     relations: &SessionCatalog,
     values: Values<'_>,
+    shows_defaults: bool,
     built_in: impl FnOnce(&Procedure) -> Option<String>,
     own: impl FnOnce(&Routine, RoutineWriter<'_>) -> Option<String>,
-) -> Option<String> {
-    let oid = number(values, 0)?;
+) -> Result<Option<String>, Error> {
+    let Some(oid) = number(values, 0) else { return Ok(None) };
     let Some(routine) = relations.user_routine(oid) else {
-        return built_in(routines::procedure(relations, oid)?);
+        return Ok(routines::procedure(relations, oid).and_then(built_in));
     };
-    let definition = &current_definition(&relations.catalog, routine);
-    own(
-        routine,
-        RoutineWriter { definition, type_name: &|own| relations.user_routines().type_name(own) },
-    )
+    let mut definition = Arc::unwrap_or_clone(current_definition(&relations.catalog, routine));
+    for parameter in definition.parameters.iter_mut().filter(|_| shows_defaults) {
+        if let Some(text) = &mut parameter.default {
+            let pg_type = base_type(&relations.catalog, value_type(parameter.declared));
+            *text = show_tree(relations, &default_tree(text, pg_type), 0, false)?;
+        }
+    }
+    let type_name = &|own| relations.user_routines().type_name(own);
+    Ok(own(routine, RoutineWriter { definition: &definition, type_name }))
 }
 
 /// `pg_get_function_arguments` and `pg_get_function_identity_arguments`.
 pub(super) fn arguments<const WITH_DEFAULTS: bool>(
     relations: &SessionCatalog,
     values: Values<'_>,
-) -> Option<String> {
+) -> Result<Option<String>, Error> {
     let built_in = |known: &Procedure| Some(routines::arguments(known, WITH_DEFAULTS));
-    describe(relations, values, built_in, |_, writer| Some(writer.write_parameters(WITH_DEFAULTS)))
+    describe(relations, values, WITH_DEFAULTS, built_in, |_, writer| {
+        Some(writer.write_parameters(WITH_DEFAULTS))
+    })
 }
 
 /// `pg_get_function_arg_default`.
-pub(super) fn argument_default(relations: &SessionCatalog, values: Values<'_>) -> Option<String> {
-    let at = usize::try_from(number(values, 1)? - 1).ok()?;
+pub(super) fn argument_default(
+    relations: &SessionCatalog,
+    values: Values<'_>,
+) -> Result<Option<String>, Error> {
+    let Some(at) = number(values, 1).and_then(|own| usize::try_from(own - 1).ok()) else {
+        return Ok(None);
+    };
     describe(
         relations,
         values,
+        true,
         |known| routines::default_text(known, at),
-        |own, _| own.definition.parameters.get(at)?.default.clone(),
+        |_, writer| writer.definition.parameters.get(at)?.default.clone(),
     )
 }
 
 /// `pg_get_function_result`.
-pub(super) fn result(relations: &SessionCatalog, values: Values<'_>) -> Option<String> {
+pub(super) fn result(
+    relations: &SessionCatalog,
+    values: Values<'_>,
+) -> Result<Option<String>, Error> {
     describe(
         relations,
         values,
+        false,
         |known| Some(routines::result(known)),
         |_, writer| writer.write_result(),
     )
@@ -202,14 +187,7 @@ pub(super) fn standard_body(
     let Some(routine) = routine.filter(|own| own.definition.has_standard_body) else {
         return Ok(None);
     };
-    // A dump keeps the stored text.
-    if relations.path.is_empty() {
-        return portable_text::of_expression(
-            relations,
-            Some(current_definition(&relations.catalog, routine).body.clone()),
-        );
-    }
-    (relations.deparse)(routine).map(Some)
+    portable_text::of_expression(relations, &relations.binder.deparse_body(routine)?).map(Some)
 }
 
 /// `pg_get_functiondef`.
@@ -218,9 +196,10 @@ pub(super) fn definition(
     values: Values<'_>,
 ) -> Result<Option<String>, Error> {
     let body = standard_body(relations, values)?;
-    Ok(describe(
+    describe(
         relations,
         values,
+        true,
         |known| Some(routines::definition(known)),
         |routine, writer| {
             let mut definition = writer.definition.clone();
@@ -231,7 +210,7 @@ pub(super) fn definition(
             let name = full_name(&routine.header.schema, &routine.header.name);
             Some(format!("CREATE OR REPLACE {kind} {name}{rest}\n"))
         },
-    ))
+    )
 }
 
 /// `pg_function_is_visible`.

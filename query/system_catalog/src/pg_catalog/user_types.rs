@@ -19,9 +19,11 @@ use hypertide_sql::{
 use super::{
     data::column_collation,
     database::{TypeRow, type_row},
+    definitions::{DefinitionSource, default_tree},
     functions::{number, text},
     oid::{self, SessionCatalog},
     roles,
+    row_types::RowType,
 };
 use crate::{
     columns::shown_default,
@@ -32,7 +34,7 @@ use crate::{
     },
 };
 
-/// Functions that take the place of their kernels in a database with types of users.
+/// Functions that take the place of their kernels in a database with types or relations of users.
 pub const TYPE_NAME_FUNCTIONS: [&str; 4] = ["format_type", "regtypein", "regtypeout", "to_regtype"];
 /// OID of `pg_type`.
 pub(super) const PG_TYPE: i64 = 1247;
@@ -86,9 +88,9 @@ pub(super) fn type_rows(image: &Image, own: &UserType) -> [TypeRow; 2] {
 
 /// Turns the row of an enum, or of its arrays, into that of a domain.
 fn domain_row(image: &Image, domain: &Domain, row: TypeRow) -> TypeRow {
-    let base = base_type(&image.catalog, direct_base(domain));
-    let entry = catalog().type_entry(base.oid).expect("a type in use exists");
-    let base = type_row(&TypeEntry { oid: base.oid, ..*entry });
+    let values = base_type(&image.catalog, direct_base(domain));
+    let entry = catalog().type_entry(values.oid).expect("a type in use exists");
+    let base = type_row(&TypeEntry { oid: values.oid, ..*entry });
     let typcollation = domain_collation(image, row.oid, base.typcollation);
     if row.typelem != 0 {
         return TypeRow {
@@ -97,7 +99,7 @@ fn domain_row(image: &Image, domain: &Domain, row: TypeRow) -> TypeRow {
             ..row
         };
     }
-    let default = domain.default.as_deref().map(shown_default);
+    let default = domain.default.as_deref().map(|text| default_tree(&shown_default(text), values));
     TypeRow {
         oid: row.oid,
         typarray: row.typarray,
@@ -114,7 +116,7 @@ fn domain_row(image: &Image, domain: &Domain, row: TypeRow) -> TypeRow {
         typtypmod: domain.base_modifier.into(),
         typndims: catalog().element_of(direct_base(domain)).is_some().into(),
         typcollation,
-        typdefault: default.clone(),
+        typdefault: default.clone().map(|tree| DefinitionSource::Expression(tree, 0)),
         typdefaultbin: default,
         ..base
     }
@@ -129,16 +131,22 @@ pub(super) fn domain_collation(image: &Image, oid: i64, of_base: i64) -> i64 {
 /// `pg_type_is_visible(oid)`.
 pub(super) fn is_visible(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<bool> {
     let pg_type = first_type(values)?;
+    if let Some(own) = RowType::with_oid(relations, pg_type.oid) {
+        return relations.sees(oid::of_relation(own.relation.id()));
+    }
     let types = types_of(relations);
-    Some(pg_type.enum_id().is_none() || types.is_visible(types.of_oid(pg_type)?))
+    match pg_type.enum_id() {
+        None => catalog().type_entry(pg_type.oid).map(|_| true),
+        Some(_) => Some(types.is_visible(types.of_oid(pg_type)?)),
+    }
 }
 
 /// `format_type(oid, modifier)`.
 pub(super) fn format_type(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     let pg_type = first_type(values)?;
     let types = types_of(relations);
-    if let Some(name) = super::user_routines::row_type_name(relations, pg_type.oid) {
-        return Some(name);
+    if let Some(own) = RowType::with_oid(relations, pg_type.oid) {
+        return Some(own.shown_name(relations));
     }
     Some(match (pg_type.enum_id(), types.of_oid(pg_type)) {
         (None, _) => {
@@ -180,7 +188,11 @@ pub(super) fn to_regtype(
 
 fn find_named(relations: &SessionCatalog, values: &[ScalarValue]) -> Result<Option<i64>, Error> {
     let Some(name) = text(values, 0) else { return Ok(None) };
-    Ok(Some(types_of(relations).named_type(&parse_type_name(&name)?)?.oid.into()))
+    let written = parse_type_name(&name)?;
+    match types_of(relations).named_type(&written) {
+        Ok(found) => Ok(Some(found.oid.into())),
+        Err(error) => RowType::named(relations, &written).map(|own| Some(own.oid())).ok_or(error),
+    }
 }
 
 fn first_type(values: &[ScalarValue]) -> Option<PgType> {

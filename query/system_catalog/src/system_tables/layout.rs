@@ -39,7 +39,7 @@ impl TableLayout {
         let columns = columns.map(|(name, kind)| {
             let entry =
                 catalog().type_named(kind.trim_end_matches('!')).expect("the type is built in");
-            TypedColumn { name, pg_type: PgType::of(entry.oid) }
+            TypedColumn { name, pg_type: PgType::of(entry.oid), is_definition: false }
         });
         Self {
             schema,

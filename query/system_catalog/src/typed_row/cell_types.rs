@@ -15,12 +15,16 @@ use arrow::{
 use hypertide_proto::time::DAY_MICROS;
 use hypertide_sql::pg_types::{numeric, pg_type::PgType};
 
+use crate::pg_catalog::definitions::DefinitionSource;
+
 /// Type of a column.
 pub trait CellType {
     /// Rust type of the values.
     type Value;
     /// Type in SQL.
     const PG_TYPE: PgType;
+    /// True if the cells hold a [`DefinitionSource`].
+    const IS_DEFINITION: bool = false;
 
     /// Appends a value or NULL to a builder for the Arrow type of [`Self::PG_TYPE`].
     fn append(value: Option<&Self::Value>, column: &mut dyn ArrayBuilder) -> AppendResult;
@@ -35,9 +39,24 @@ type AppendResult = Result<(), OutOfRange>;
 impl<T: CellType> CellType for Option<T> {
     type Value = Option<T::Value>;
     const PG_TYPE: PgType = T::PG_TYPE;
+    const IS_DEFINITION: bool = T::IS_DEFINITION;
 
     fn append(value: Option<&Self::Value>, column: &mut dyn ArrayBuilder) -> AppendResult {
         T::append(value.and_then(Option::as_ref), column)
+    }
+}
+
+/// The text of a definition, which a row only names.
+pub enum Definition {}
+
+impl CellType for Definition {
+    type Value = DefinitionSource;
+    const PG_TYPE: PgType = PgType::TEXT;
+    const IS_DEFINITION: bool = true;
+
+    fn append(value: Option<&Self::Value>, column: &mut dyn ArrayBuilder) -> AppendResult {
+        let cell = value.map(|own| serde_json::to_string(own).expect("it has texts and numbers"));
+        append_text(cell.as_ref(), column)
     }
 }
 

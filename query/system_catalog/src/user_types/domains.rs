@@ -80,7 +80,7 @@ pub const fn direct_base(domain: &Domain) -> PgType {
 }
 
 /// Returns a check in SQL syntax, without its name.
-pub(crate) fn check_clause(check: &DomainCheck) -> String {
+fn check_clause(check: &DomainCheck) -> String {
     format!("CHECK ({}){}", check.condition, if check.is_unvalidated { " NOT VALID" } else { "" })
 }
 

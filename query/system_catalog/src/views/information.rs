@@ -21,12 +21,14 @@ use hypertide_sql::pg_types::{
 
 use crate::{
     indexes::constraint_keys,
-    pg_catalog::database::{schema_names, schema_owner},
-    row_expression,
+    pg_catalog::{
+        database::{schema_names, schema_owner},
+        definitions::DefinitionSource,
+        oid,
+    },
     row_source::SystemTableContext,
     system_tables::{SYSTEM_TABLES, SystemTable},
     typed_row::{signed, typed_row},
-    view_query,
 };
 
 typed_row! {
@@ -92,7 +94,7 @@ typed_row! {
     pub(crate) struct ViewInformationRow {
         table_schema: Text,
         table_name: Text,
-        view_definition: Text,
+        view_definition: Definition,
         check_option: Text = "NONE".into(),
         is_updatable: Text = "NO".into(),
         is_insertable_into: Text = "NO".into(),
@@ -108,7 +110,7 @@ pub(crate) fn views(image: &Image) -> Vec<ViewInformationRow> {
         rows.push(ViewInformationRow {
             table_schema: view.header.schema.clone(),
             table_name: view.header.name.clone(),
-            view_definition: format!("{};", view_query::current_text(&image.catalog, view)),
+            view_definition: DefinitionSource::View(oid::of_relation(view.id)),
         });
     }
     rows
@@ -155,7 +157,7 @@ pub(crate) fn sequences(image: &Image) -> Vec<SequenceInformationRow> {
 }
 
 typed_row! {
-    /// Row of `information_schema.table_constraints`. NOT NULL constraints appear in `columns` only.
+    /// Row of `information_schema.table_constraints`.
     pub(crate) struct TableConstraintRow {
         constraint_schema: Text,
         constraint_name: Text,
@@ -171,9 +173,11 @@ typed_row! {
 
 pub(crate) fn table_constraints(image: &Image) -> Vec<TableConstraintRow> {
     let mut rows = Vec::new();
+    let required: Vec<_> = required_columns(image).collect();
     let keys = keys(image)
         .map(|(table, key)| (table, &key.name, if key.primary { "PRIMARY KEY" } else { "UNIQUE" }));
     let checks = checks(image).map(|(table, check)| (table, &check.name, "CHECK"));
+    let checks = checks.chain(required.iter().map(|(table, name, _)| (*table, name, "CHECK")));
     let immediate = keys.chain(checks).map(|constraint| (constraint, CheckTiming::NotDeferrable));
     let foreign = image
         .catalog
@@ -305,29 +309,34 @@ typed_row! {
     pub(crate) struct CheckConstraintRow {
         constraint_schema: Text,
         constraint_name: Text,
-        check_clause: Text,
+        check_clause: Definition,
     }
 }
 
 pub(crate) fn check_constraints(image: &Image) -> Vec<CheckConstraintRow> {
-    let mut rows = Vec::new();
-    for (table, check) in checks(image) {
-        let clause =
-            format!("({})", row_expression::current_text(&table.columns, &check.condition));
-        rows.push(CheckConstraintRow {
-            constraint_schema: table.schema.clone(),
-            constraint_name: check.name.clone(),
-            check_clause: clause,
-        });
-    }
-    for (own, domain) in image.catalog.domains() {
-        rows.extend(domain.checks.iter().map(|check| CheckConstraintRow {
-            constraint_schema: own.header.schema.clone(),
-            constraint_name: check.name.clone(),
-            check_clause: format!("({})", check.condition),
-        }));
-    }
-    rows
+    let row = |schema: &str, name: &str, check_clause| CheckConstraintRow {
+        constraint_schema: schema.into(),
+        constraint_name: name.into(),
+        check_clause,
+    };
+    let of_tables = oid::checks(image)
+        .map(|(oid, table, check)| row(&table.schema, &check.name, DefinitionSource::Check(oid)));
+    let of_domains = oid::domain_checks(image).map(|(oid, own, check)| {
+        row(&own.header.schema, &check.name, DefinitionSource::Check(oid))
+    });
+    let required = required_columns(image).map(|(table, name, column)| {
+        row(&table.schema, &name, DefinitionSource::Plain(format!("{} IS NOT NULL", column.name)))
+    });
+    of_tables.chain(of_domains).chain(required).collect()
+}
+
+/// Returns the columns that are NOT NULL, each with its table and the name that PostgreSQL makes up for the constraint.
+fn required_columns(image: &Image) -> impl Iterator<Item = (&Table, String, &Column)> {
+    image.catalog.tables().filter(|table| table.materialized.is_none()).flat_map(|table| {
+        let start = format!("{}_{}", oid::of_schema(&table.schema), oid::of_table(table));
+        let columns = (1_u32..).zip(&table.columns.columns).filter(|(_, own)| !own.nullable);
+        columns.map(move |(number, own)| (table, format!("{start}_{number}_not_null"), own))
+    })
 }
 
 /// Returns the relations of the SQL standard, which has no materialized views.

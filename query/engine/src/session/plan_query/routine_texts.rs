@@ -8,15 +8,12 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
         Binder, StatementVariables, label_results,
-        routine::{RoutineInstance, deparse::ShownNames},
+        routine::RoutineInstance,
         statement::{TemporalLiteral, bind_statement},
         tree::BoundQuery,
     },
     lower::{Strictness, lower_query},
-    parser::{
-        definition::routine::{body_statements, join_statements, marked_statements},
-        one_statement, parse_expression,
-    },
+    parser::{definition::routine::body_statements, one_statement, parse_expression},
     pg_types::pg_type::PgType,
 };
 use hypertide_system_catalog::user_routines::standard_body::current_definition;
@@ -27,9 +24,6 @@ use sqlparser::{
 
 use super::{bind, lowering_environment, nulls};
 use crate::session::Frame;
-
-/// Greatest length of a statement that is deparsed. The work grows with the square of its depth.
-const DEPARSED_BYTES_MAX: usize = 16 << 10;
 
 /// Binds CALL. Returns the procedure, and the query for one row with its inputs.
 pub(crate) async fn bind_call(
@@ -123,36 +117,4 @@ pub(crate) async fn try_planning(
         },
     );
     planning.await
-}
-
-/// Returns a standard body in which each statement has its normal form, if the deparser knows that.
-pub(crate) async fn deparse_body(frame: &Frame, routine: &Routine) -> Result<String, Error> {
-    let definition = current_definition(&frame.snapshot.defining().catalog, routine);
-    let mut texts = Vec::new();
-    for (sql, is_return) in marked_statements(&definition)? {
-        if sql.len() > DEPARSED_BYTES_MAX {
-            texts.push(sql);
-            continue;
-        }
-        let instance = frame.user_routines().describe(routine).as_declared();
-        let own = frame.clone();
-        let normal = bind(
-            &frame.for_server(),
-            one_statement(&sql)?,
-            Vec::new(),
-            move |statement, schema, environment| {
-                let names = ShownNames {
-                    of_type: &|pg_type| own.user_types().shown_name(pg_type),
-                    is_visible: &|schema, name| {
-                        own.path.schema_of(own.snapshot.defining(), name) == Some(schema)
-                    },
-                };
-                Ok(Binder::new(schema, environment)
-                    .deparse_body_statement(&instance, statement, is_return, &names))
-            },
-        )
-        .await?;
-        texts.push(normal.unwrap_or(sql));
-    }
-    Ok(join_statements(&definition, &texts)?)
 }

@@ -94,7 +94,13 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
             catalog: engine.catalog.as_ref(),
             routines: engine.routines,
             sequences: &engine.sequences,
+            session: &|| frame.session_catalog(),
         };
+        let missing = system_tables::find_missing_rows(schema, name);
+        missing
+            .filter(|_| !context.settings.is_dumping())
+            .into_iter()
+            .for_each(|own| frame.warn(own));
         system_tables::read_table(schema, name, &context).await?
     } else {
         let catalog = &snapshot.defining().catalog;

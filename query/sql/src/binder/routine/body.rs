@@ -96,13 +96,20 @@ impl Binder<'_> {
     }
 
     /// Makes the parameters of a routine known, with their declared types.
-    pub(super) fn enter_body(&mut self, routine: &UserRoutine) {
+    pub(in crate::binder) fn enter_body(&mut self, routine: &UserRoutine) {
         let types: Vec<_> = routine.definition.input_types().collect();
         let values = types.into_iter().map(|declared| {
             let pg_type = self.base_type(super::value_type(declared));
             self.add_placeholder(pg_type, routine.fields_of(declared))
         });
         self.routines.body = Some(BodyArguments::new(routine, values.collect()));
+    }
+
+    /// Returns the names of the routine and of the parameter that has this value.
+    pub(in crate::binder) fn parameter_names(&self, value: &Scalar) -> Option<[String; 2]> {
+        let body = self.routines.body.as_ref()?;
+        let (name, _) = body.values.iter().find(|(name, own)| own == value && !name.is_empty())?;
+        Some([body.routine.clone(), name.clone()])
     }
 
     /// Binds the default of a new routine's parameter. Returns its literals and calls.

@@ -9,7 +9,7 @@ use hypertide_meta::{
         AnyView, DEFAULT_CHUNK_SCHEMA, DEFAULT_SCHEMA, Relation, StoredText, Table, TextPlace,
     },
 };
-use hypertide_proto::{ids::TableId, routine::RoutineType};
+use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     parser::definition::portable_text::grouped_columns, pg_types::catalog::catalog,
 };
@@ -21,13 +21,14 @@ use crate::{
     pg_catalog::{
         PG_CATALOG, extensions, oid,
         oid::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
+        row_types::RowType,
         tables,
         triggers::{PG_TRIGGER, trigger_oid},
     },
     row_source::SystemTableContext,
     system_tables::SYSTEM_TABLES,
     typed_row::{signed, typed_row},
-    user_routines::{all_texts, named_routines, routine_oid, row_types, type_oid},
+    user_routines::{all_texts, named_routines, routine_oid, type_oid},
     user_types::{may_name, needed_types},
     view_query,
 };
@@ -105,6 +106,10 @@ impl DependencyList<'_> {
     fn add_relation(&mut self, found: Relation<'_>) {
         let id = found.id();
         self.add(relation(id), schema(found.schema()), NORMAL);
+        if let Some(own) = RowType::of(found) {
+            self.add(object(PG_TYPE, own.oid()), relation(id), INTERNAL);
+            self.add(object(PG_TYPE, own.array().oid()), object(PG_TYPE, own.oid()), INTERNAL);
+        }
         for (number, described) in (1..).zip(ColumnDescription::all(found)) {
             let type_oid = described.declared_type().oid;
             if catalog().types().iter().all(|entry| entry.oid != type_oid) {
@@ -141,13 +146,6 @@ impl DependencyList<'_> {
 
     fn add_routines(&mut self) {
         let defined = &self.image.catalog;
-        for id in defined.routines().flat_map(row_types).collect::<BTreeSet<_>>() {
-            self.add(
-                object(PG_TYPE, type_oid(RoutineType::Row(id)).into()),
-                relation(id),
-                INTERNAL,
-            );
-        }
         for own in defined.routines() {
             self.add(routine(own.id), schema(&own.header.schema), NORMAL);
             let texts = defined.stored_texts(own.id);

@@ -65,6 +65,7 @@ impl<'a> JobView<'a> {
         ClassRow {
             oid: self.oid(),
             relname: self.name(&image.catalog),
+            reltype: 0,
             relnamespace: oid::of_schema(self.schema()),
             relowner: roles::of_owner(image, &self.0.header.owner),
             relacl: None,

@@ -19,14 +19,17 @@ use crate::{
 /// Returns the text of an expression, a constraint or an index for this session.
 pub(in crate::pg_catalog) fn of_expression(
     relations: &SessionCatalog,
-    text: Option<String>,
-) -> Result<Option<String>, Error> {
-    match text {
-        Some(text) if relations.path.is_empty() => {
-            Ok(Some(add_schemas(&text, None, &|name| schema_of(relations, name))?))
-        }
-        text => Ok(text),
-    }
+    text: &str,
+) -> Result<String, Error> {
+    if relations.path.is_empty() { with_schemas(relations, text) } else { Ok(text.to_owned()) }
+}
+
+/// Returns a text that has the same meaning in every search path.
+pub(in crate::pg_catalog) fn with_schemas(
+    relations: &SessionCatalog,
+    text: &str,
+) -> Result<String, Error> {
+    Ok(add_schemas(text, None, &|name| schema_of(relations, name))?)
 }
 
 /// Returns the query of a view for this session, with a semicolon.

@@ -12,7 +12,15 @@ use super::{
     types::TypeNames,
     yes_or_no,
 };
-use crate::{columns::ColumnDescription, row_source::SystemTableContext, typed_row::typed_row};
+use crate::{
+    columns::ColumnDescription,
+    pg_catalog::{
+        definitions::{DefinitionSource, default_tree},
+        oid,
+    },
+    row_source::SystemTableContext,
+    typed_row::typed_row,
+};
 
 /// Greatest size of a character in UTF-8.
 const CHARACTER_BYTES_MAX: i64 = 4;
@@ -26,7 +34,7 @@ typed_row! {
         table_name: Text,
         column_name: Text,
         ordinal_position: Int4,
-        column_default: Option<Text>,
+        column_default: Option<Definition>,
         is_nullable: Text,
         data_type: Text,
         character_maximum_length: Option<Int4>,
@@ -52,7 +60,7 @@ typed_row! {
         identity_minimum: Option<Text>,
         identity_cycle: Text,
         is_generated: Text,
-        generation_expression: Option<Text>,
+        generation_expression: Option<Definition>,
         is_updatable: Text,
     }
 }
@@ -61,6 +69,7 @@ typed_row! {
 struct ColumnOwner<'a> {
     schema: &'a str,
     name: &'a str,
+    oid: i64,
     is_updatable: bool,
 }
 
@@ -71,6 +80,7 @@ pub(crate) fn columns(context: &SystemTableContext<'_>) -> Vec<ColumnInformation
         let owner = ColumnOwner {
             schema: relation.schema(),
             name: relation.name(),
+            oid: oid::of_relation(relation.id()),
             is_updatable: matches!(relation, Relation::Table(_)),
         };
         let hints = &image.catalog.storage_hints(relation.id()).columns;
@@ -88,7 +98,12 @@ pub(crate) fn columns(context: &SystemTableContext<'_>) -> Vec<ColumnInformation
         }
     }
     for table in standard_tables() {
-        let owner = ColumnOwner { schema: table.schema, name: table.name, is_updatable: false };
+        let owner = ColumnOwner {
+            schema: table.schema,
+            name: table.name,
+            oid: table.oid,
+            is_updatable: false,
+        };
         rows.extend(
             (1..)
                 .zip(table.describe_columns())
@@ -100,7 +115,7 @@ pub(crate) fn columns(context: &SystemTableContext<'_>) -> Vec<ColumnInformation
 
 /// Returns the row of a column that has nothing but this type.
 pub(super) fn describe_type(image: &Image, declared: PgType) -> ColumnInformationRow {
-    let owner = ColumnOwner { schema: "", name: "", is_updatable: false };
+    let owner = ColumnOwner { schema: "", name: "", oid: 0, is_updatable: false };
     column_row(image, &owner, 1, ColumnDescription::plain("", declared), None)
 }
 
@@ -133,7 +148,9 @@ fn column_row(
         table_name: owner.name.into(),
         column_name: column.name.into(),
         ordinal_position: number,
-        column_default: column.default,
+        column_default: column
+            .default
+            .map(|text| DefinitionSource::of_default(&text, column.pg_type)),
         is_nullable: yes_or_no(column.nullable && domain.is_none_or(|(_, own)| !own.is_not_null)),
         domain_schema: domain.map(|(own, _)| own.header.schema.clone()),
         domain_name: domain.map(|(own, _)| own.header.name.clone()),
@@ -167,7 +184,9 @@ fn column_row(
         identity_cycle: yes_or_no(identity.is_some_and(|options| options.cycle)),
         is_generated: if column.generation_expression.is_some() { "ALWAYS" } else { "NEVER" }
             .into(),
-        generation_expression: column.generation_expression,
+        generation_expression: column.generation_expression.map(|text| {
+            DefinitionSource::Expression(default_tree(&text, column.pg_type), owner.oid)
+        }),
         is_updatable: yes_or_no(owner.is_updatable),
     }
 }

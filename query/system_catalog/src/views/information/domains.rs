@@ -1,5 +1,6 @@
 //! Domains in `information_schema`.
 
+use crate::{pg_catalog::definitions::DefinitionSource, user_types::domains::base_type};
 use hypertide_meta::{
     Image,
     catalog::{Domain, UserType},
@@ -33,7 +34,7 @@ typed_row! {
         dtd_identifier: Text,
         collation_schema: Option<Text>,
         collation_name: Option<Text>,
-        domain_default: Option<Text>,
+        domain_default: Option<Definition>,
     }
 }
 
@@ -63,7 +64,9 @@ pub(crate) fn domains(image: &Image) -> Vec<DomainRow> {
             dtd_identifier: base.dtd_identifier,
             collation_schema: domain.collation.as_ref().map(|_| PG_CATALOG.to_owned()),
             collation_name: domain.collation.clone(),
-            domain_default: domain.default.as_deref().map(shown_default),
+            domain_default: domain.default.as_deref().map(|text| {
+                DefinitionSource::of_default(&shown_default(text), base_type(&image.catalog, below))
+            }),
         }
     });
     rows.collect()

@@ -1,5 +1,6 @@
 //! Functions and their parameters in `information_schema`.
 
+use crate::pg_catalog::definitions::DefinitionSource;
 use hypertide_sql::pg_types::{
     catalog::{Procedure, ProcedureKind},
     pg_type::PgType,
@@ -76,7 +77,7 @@ typed_row! {
         udt_schema: Text,
         udt_name: Text,
         dtd_identifier: Text,
-        parameter_default: Option<Text>,
+        parameter_default: Option<Definition>,
     }
 }
 
@@ -102,7 +103,7 @@ pub(crate) fn parameters(context: &SystemTableContext<'_>) -> Vec<RoutineParamet
                 udt_schema,
                 udt_name,
                 dtd_identifier: (at + 1).to_string(),
-                parameter_default: default_text(procedure, at),
+                parameter_default: default_text(procedure, at).map(DefinitionSource::Plain),
             });
         }
     }

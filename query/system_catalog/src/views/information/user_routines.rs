@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::{pg_catalog::definitions::DefinitionSource, user_types::domains::base_type};
 use hypertide_meta::{
     Image,
     catalog::{AclObject, Relation, Routine},
@@ -11,6 +12,7 @@ use hypertide_proto::{
     routine::{ParameterMode, RoutineKind, RoutineLanguage, RoutineType, RoutineVolatility},
 };
 use hypertide_runtime::access::{Object, Right};
+use hypertide_sql::binder::routine::value_type;
 use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
@@ -107,7 +109,15 @@ pub(super) fn parameter_rows(context: &SystemTableContext<'_>) -> Vec<RoutinePar
                 udt_schema,
                 udt_name,
                 dtd_identifier: number.to_string(),
-                parameter_default: own.default.clone().filter(|_| owns(context, routine)),
+                parameter_default: own.default.as_ref().filter(|_| owns(context, routine)).map(
+                    |text| {
+                        let catalog = &context.snapshot.defining().catalog;
+                        DefinitionSource::of_default(
+                            text,
+                            base_type(catalog, value_type(own.declared)),
+                        )
+                    },
+                ),
             }
         })
     });
