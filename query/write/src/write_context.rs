@@ -17,6 +17,7 @@ use super::{
     deliver::DecisionOutbox,
     edge_cache::EdgeCache,
     kept_rows::{SMALL_LIST_BYTES, SpillLimit},
+    refusal_backoff::RefusalBackoff,
     staged_catalog::StagedCatalog,
     writer::AppendQueues,
 };
@@ -46,6 +47,8 @@ pub struct WriteContext {
     pub outbox: Arc<DecisionOutbox>,
     /// Irregular chunk edges of the tables.
     pub edges: EdgeCache,
+    /// Tables whose optimistic writes were refused lately.
+    pub backoff: RefusalBackoff,
     /// The same object as `catalog`, in a transaction block with DDL.
     pub staged: Option<Arc<StagedCatalog>>,
 }

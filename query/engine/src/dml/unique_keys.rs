@@ -242,9 +242,6 @@ impl Keyed<'_> {
         }
         tombstones.extend(locks);
         let new_keys = if keeps_keys { &inserted } else { &written };
-        if self.try_uncontended(writer, &tombstones, &written, new_keys, deadline).await? {
-            return Ok(written);
-        }
         let frame = newest.as_deref().unwrap_or(self.frame);
         tombstones.extend(free_places(frame, self.table, writer, (new_keys, deadline)).await?);
         writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;

@@ -10,6 +10,7 @@
 
 mod cell_values;
 mod compiled_insert;
+mod key_programs;
 mod listed_insert;
 mod table_rules;
 pub(crate) mod trigger_value;
@@ -23,7 +24,10 @@ use hypertide_runtime::{Error, generation_cache::GenerationCache};
 use hypertide_sql::parser::value_list::TemplateText;
 
 pub(crate) use self::{
-    cell_values::EvaluatedCells, compiled_insert::CompiledInsert, listed_insert::ListedInsert,
+    cell_values::EvaluatedCells,
+    compiled_insert::CompiledInsert,
+    key_programs::{KeyProgram, KeyPrograms},
+    listed_insert::ListedInsert,
     table_rules::RuleKind,
 };
 use self::{listed_insert::InsertTemplate, table_rules::CompiledRules};
@@ -37,6 +41,8 @@ pub struct CompiledWrites {
     templates: GenerationCache<TemplateText, Option<Arc<InsertTemplate>>>,
     /// Rules by their table, their kind and the text of a style.
     rules: GenerationCache<(TableId, RuleKind, String), Arc<CompiledRules>>,
+    /// Keys by their table and the text of a style.
+    keys: GenerationCache<(TableId, String), Arc<KeyPrograms>>,
 }
 
 impl Session {

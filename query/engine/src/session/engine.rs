@@ -253,6 +253,7 @@ impl Engine {
             append_queues: Arc::clone(&self.append_queues),
             outbox: Arc::clone(&self.outbox),
             edges: self.edges.clone(),
+            backoff: self.backoff.clone(),
             staged: self.staged.clone(),
         })
     }

@@ -189,6 +189,11 @@ impl Frame {
         *self.catalog_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns a frame that notes its own use of the catalog.
+    pub(super) fn with_own_catalog_use(self) -> Self {
+        Self { catalog_use: Arc::default(), ..self }
+    }
+
     pub(super) fn note_catalog_use(&self, new: CatalogUse) {
         let mut known = self.catalog_use.lock().unwrap_or_else(PoisonError::into_inner);
         *known = new.max(*known);

@@ -9,9 +9,18 @@ use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{ids::Rid, wire::storage::KeyLookup};
 use hypertide_runtime::Error;
-use hypertide_storage::{Tombstone, batch::encode_quickly};
+use hypertide_storage::{
+    Tombstone,
+    batch::{bytes_of, encode_quickly},
+};
 
 use super::{INLINE_BYTES_MAX, Members, WriteMark, Writer, undo::RELEASE_TIMEOUT};
+use crate::refusal_backoff::WriteAssumption;
+
+/// Greatest size of the rows. For larger ones, another round costs less than the risk of writing twice.
+const ONE_ROUND_BYTES_MAX: usize = 1 << 20;
+/// The same for the number of reserved places.
+const ONE_ROUND_PLACES_MAX: usize = 8192;
 
 impl Writer {
     /// Returns true if the transaction has neither rows, chunks nor claims.
@@ -19,13 +28,71 @@ impl Writer {
         self.shares.is_empty() && self.parked.is_empty() && !self.is_known_elsewhere
     }
 
-    /// Like [`Writer::replace`], for a writer without parts and for rows that fit one delivery. The disks of `absent_keys`
-    /// must also find no row with these keys. Returns false if any replica refused; the writer is then unused again.
-    pub async fn try_one_round(
+    /// Counts a write of these rows, and returns true if it may try one round with this assumption.
+    pub fn may_assume(
+        &self,
+        table: &Table,
+        assumption: WriteAssumption,
+        rows: &[RecordBatch],
+    ) -> bool {
+        let has_rows =
+            !self.buffer.is_empty() || !self.gathers.is_empty() || !self.encoding.is_empty();
+        !has_rows
+            && !self.is_known_elsewhere
+            && self.all_shares().all(|share| share.count() == 0)
+            && self.context.staged.is_none()
+            && rows.iter().map(bytes_of).sum::<usize>() <= ONE_ROUND_BYTES_MAX
+            && self.context.backoff.admit_write(table.id, assumption)
+    }
+
+    /// Appends rows if [`Writer::may_assume`] that their keys are new, and the disks of `absent_keys` find no row with them. Returns
+    /// false if any replica refused; the writer is then unused again.
+    pub async fn try_ordered_append(
         &mut self,
         table: &Arc<Table>,
-        tombstones: Vec<(Chunk, Tombstone)>,
-        rows: RecordBatch,
+        places: &[(Chunk, Tombstone)],
+        rows: &RecordBatch,
+        absent_keys: BTreeMap<Rid, Vec<KeyLookup>>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let rows = std::slice::from_ref(rows);
+        let is_written = self.try_one_round(table, places, rows, absent_keys, deadline).await?;
+        if !is_written {
+            self.park_shares(|_| true);
+            self.edges.clear();
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
+        }
+        Ok(is_written)
+    }
+
+    /// Does the work of [`Writer::replace`] if it is the first of its transaction, and nobody competes. Else returns false.
+    pub(super) async fn try_uncontended(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: &[(Chunk, Tombstone)],
+        rows: &[RecordBatch],
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
+        // A range of time is likely to meet other writers.
+        let is_few =
+            places.sum::<Option<usize>>().is_some_and(|count| count <= ONE_ROUND_PLACES_MAX);
+        if !is_few || !self.may_assume(table, WriteAssumption::NoCompetitor, rows) {
+            return Ok(false);
+        }
+        let is_written =
+            self.try_one_round(table, tombstones, rows, BTreeMap::new(), deadline).await?;
+        if !is_written {
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
+        }
+        Ok(is_written)
+    }
+
+    async fn try_one_round(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: &[(Chunk, Tombstone)],
+        rows: &[RecordBatch],
         mut absent_keys: BTreeMap<Rid, Vec<KeyLookup>>,
         deadline: Instant,
     ) -> Result<bool, Error> {
@@ -34,8 +101,8 @@ impl Writer {
             "a refusal would discard earlier parts"
         );
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        self.keep_tombstones(table, &tombstones)?;
-        self.write_unchecked(table, rows, deadline).await?;
+        self.keep_tombstones(table, tombstones)?;
+        self.write_batches(table, rows, deadline).await?;
         self.keep_few_gathered()?;
         self.encode_gathered();
         self.keep_encoded(0).await?;
@@ -53,7 +120,7 @@ impl Writer {
             shares.all(|share| share.is_some_and(|share| share.covered().contains(rid)))
         });
         if is_stored && absent_keys.is_empty() {
-            self.note_won(&tombstones);
+            self.note_won(tombstones);
             return Ok(true);
         }
         self.start_over().await;
@@ -74,12 +141,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Aborts the transaction and begins an empty one.
+    /// Aborts the transaction and begins an empty one. It keeps the chunks that were found, to which tombstones may belong.
     async fn start_over(&mut self) {
         self.void_parts(WriteMark::START);
-        self.park_shares(|_| true);
-        self.edges.clear();
         self.refusals.clear();
+        self.conflict = None;
         if let Some(aborting) = self.restart() {
             // After a timeout the next write waits for the abort as for any reservation.
             tokio::time::timeout(RELEASE_TIMEOUT, aborting).await.ok();

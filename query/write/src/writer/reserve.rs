@@ -52,6 +52,9 @@ impl Writer {
         if self.has_scopes() {
             tombstones.iter_mut().for_each(|(_, one)| bound_by_predicate(table, one));
         }
+        if Box::pin(self.try_uncontended(table, &tombstones, rows, deadline)).await? {
+            return Ok(());
+        }
         loop {
             let mark = self.store_earlier_parts(deadline).await?;
             self.conflict = None;
@@ -138,7 +141,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn write_batches(
+    pub(super) async fn write_batches(
         &mut self,
         table: &Arc<Table>,
         rows: &[RecordBatch],

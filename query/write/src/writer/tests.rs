@@ -134,6 +134,7 @@ fn context_of(catalog: Arc<dyn CatalogWriter>) -> Arc<WriteContext> {
         append_queues: GroupQueues::new(tokio::runtime::Handle::current()),
         outbox: Arc::new(DecisionOutbox::new(LatencyTracker::default())),
         edges: EdgeCache::default(),
+        backoff: Default::default(),
         staged: None,
     })
 }

@@ -1,17 +1,12 @@
-//! Optimistic writes to a hypertable with unique keys, for the first rows of a transaction.
+//! Optimistic inserts into a hypertable with unique keys, for the first rows of a transaction.
 //!
 //! An *ordered append* reads nothing: the request that carries its rows and reservations also asks one replica of each chunk
 //! to refuse them if a key has a row. A refused write has no effect, and the statement continues with a search for its keys.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    time::Instant,
-};
+use std::{collections::HashSet, time::Instant};
 
 use arrow::array::RecordBatch;
-use hypertide_meta::catalog::Chunk;
 use hypertide_runtime::{Error, metrics};
-use hypertide_storage::{Tombstone, batch::bytes_of};
 use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
 
 use super::{
@@ -19,9 +14,6 @@ use super::{
     replica_lookup::{ReplicaLookups, may_ask_replicas},
     table_keys::TableKeys,
 };
-
-/// Greatest size of an optimistic write. For larger ones, another round trip costs less than the risk of writing twice.
-const OPTIMISTIC_BYTES_MAX: usize = 1 << 20;
 
 impl Keyed<'_> {
     /// Inserts all rows as an ordered append; returns false if it has written nothing.
@@ -33,7 +25,11 @@ impl Keyed<'_> {
         deadline: Instant,
     ) -> Result<bool, Error> {
         let Self { frame, table, .. } = *self;
-        if !self.may_assume(WriteAssumption::NewKeys, writer, rows) {
+        let is_first = writer.is_unused() && self.bulk.is_none() && rows.num_rows() > 0;
+        if !is_first
+            || !may_ask_replicas(frame, table)
+            || !writer.may_assume(table, WriteAssumption::NewKeys, std::slice::from_ref(rows))
+        {
             return Ok(false);
         }
         let keys = table.columns.keys.iter().map(|key| keys.values_of(key, rows));
@@ -50,9 +46,8 @@ impl Keyed<'_> {
             return Ok(false);
         };
         let places = free_places(frame, table, writer, (rows, deadline)).await?;
-        if !writer.try_one_round(table, places, rows.clone(), lookups.by_disk, deadline).await? {
+        if !writer.try_ordered_append(table, &places, rows, lookups.by_disk, deadline).await? {
             metrics::keys_checked("refused");
-            frame.engine.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
             return Ok(false);
         }
         metrics::keys_checked("ordered");
@@ -64,39 +59,5 @@ impl Keyed<'_> {
             self.written.charge()?;
         }
         Ok(true)
-    }
-
-    /// Writes checked rows, and the deletes of those that they replace, to all replicas at once; returns false if it has
-    /// written nothing. `new_keys` are the rows whose places the deletes may not reserve.
-    pub(super) async fn try_uncontended(
-        &self,
-        writer: &mut Writer,
-        deletes: &[(Chunk, Tombstone)],
-        rows: &RecordBatch,
-        new_keys: &RecordBatch,
-        deadline: Instant,
-    ) -> Result<bool, Error> {
-        let Self { frame, table, .. } = *self;
-        if !self.may_assume(WriteAssumption::NoCompetitor, writer, rows) {
-            return Ok(false);
-        }
-        let mut tombstones = deletes.to_vec();
-        tombstones.extend(free_places(frame, table, writer, (new_keys, deadline)).await?);
-        let is_written = writer
-            .try_one_round(table, tombstones, rows.clone(), BTreeMap::new(), deadline)
-            .await?;
-        if !is_written {
-            frame.engine.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
-        }
-        Ok(is_written)
-    }
-
-    fn may_assume(&self, assumption: WriteAssumption, writer: &Writer, rows: &RecordBatch) -> bool {
-        writer.is_unused()
-            && self.bulk.is_none()
-            && rows.num_rows() > 0
-            && bytes_of(rows) <= OPTIMISTIC_BYTES_MAX
-            && may_ask_replicas(self.frame, self.table)
-            && self.frame.engine.backoff.admit_write(self.table.id, assumption)
     }
 }

@@ -6,29 +6,22 @@ use arrow::{
     array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
     row::{RowConverter, SortField},
 };
-use datafusion::{
-    common::tree_node::{Transformed, TreeNode as _},
-    logical_expr::{Expr, ident},
-};
+use datafusion::logical_expr::{Expr, ident};
 use hypertide_meta::catalog::Table;
-use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::{
     Error,
     access::{Object, Right},
 };
-use hypertide_sql::{
-    binder::{statement::RowRule, tree::Relation},
-    functions::call::comparison_keys,
-    lower::{ExpressionInput, OpenExpression, lower_per_row},
-    parser::parse_expression,
-    pg_types::pg_type::PgType,
-};
+use hypertide_sql::{functions::call::comparison_keys, pg_types::pg_type::PgType};
 use hypertide_system_catalog::row_expression::KeyTexts;
 use hypertide_write::{row_places::KeyPlaces, split_by_chunk::value_hashes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::session::{Frame, plan_query};
+use crate::session::{
+    Frame,
+    compiled::{KeyProgram, KeyPrograms},
+};
 
 /// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
 pub(super) type Values = Vec<Option<Box<[u8]>>>;
@@ -36,17 +29,8 @@ pub(super) type Values = Vec<Option<Box<[u8]>>>;
 /// The keys of a table, with their expressions ready to run. All rows must have exactly the table's columns.
 pub(super) struct TableKeys<'a> {
     pub(super) table: &'a Table,
-    programs: Vec<KeyProgram<'a>>,
-}
-
-/// The expressions of a computed key: its condition, and then its elements.
-struct KeyProgram<'a> {
-    key: &'a Key,
-    frame: Frame,
-    program: CompiledQuery,
-    /// The same expressions for a scan of the table.
-    scanned: Vec<Expr>,
-    types: Vec<PgType>,
+    frame: &'a Frame,
+    programs: Arc<KeyPrograms>,
 }
 
 /// The elements of one key in a batch of rows.
@@ -59,19 +43,17 @@ pub(super) struct KeyElements {
 
 impl<'a> TableKeys<'a> {
     /// Prepares the keys. Costs nothing unless one of them is computed.
-    pub(super) async fn new(frame: &Frame, table: &'a Table) -> Result<Self, Error> {
-        let mut programs = Vec::new();
-        for key in &table.columns.keys {
-            if !key.is_total() {
-                programs.push(Box::pin(KeyProgram::new(frame, table, key)).await?);
-            }
-        }
-        Ok(Self { table, programs })
+    pub(super) async fn new(frame: &'a Frame, table: &'a Table) -> Result<Self, Error> {
+        let programs = match table.columns.keys.iter().all(Key::is_total) {
+            true => Arc::default(),
+            false => Box::pin(KeyPrograms::compile(frame, table)).await?,
+        };
+        Ok(Self { table, frame, programs })
     }
 
     pub(super) fn elements_of(&self, key: &Key, rows: &RecordBatch) -> Result<KeyElements, Error> {
         let nulls_not_distinct = key.nulls_not_distinct;
-        let Some(KeyProgram { frame, program, types, .. }) = self.program_of(key) else {
+        let Some(KeyProgram { program, types, .. }) = self.program_of(key) else {
             let value = |at| {
                 (
                     Arc::clone(rows.column(at)),
@@ -82,7 +64,7 @@ impl<'a> TableKeys<'a> {
             return Ok(KeyElements { values, indexed: None, nulls_not_distinct });
         };
         let results = program
-            .run_here(rows.clone(), &frame.execution(&[]))?
+            .run_here(rows.clone(), &self.frame.execution(&[]))?
             .expect("the program filters no rows");
         let values = results.columns().iter().cloned().zip(types.iter().copied()).skip(1).collect();
         Ok(KeyElements {
@@ -124,7 +106,7 @@ impl<'a> TableKeys<'a> {
     /// A row that loses such a key reserves none: a writer of the key finds that row, and waits for its other places.
     pub(super) fn computed_places(&self, rows: &RecordBatch) -> Result<Vec<KeyPlaces>, Error> {
         let mut all = Vec::new();
-        for KeyProgram { key, .. } in &self.programs {
+        for KeyProgram { key, .. } in &self.programs.all {
             let elements = self.elements_of(key, rows)?;
             // Unlike the name and the text of the key, these names never change.
             let seed =
@@ -167,36 +149,8 @@ impl<'a> TableKeys<'a> {
         })
     }
 
-    fn program_of(&self, key: &Key) -> Option<&KeyProgram<'a>> {
-        self.programs.iter().find(|program| program.key == key)
-    }
-}
-
-impl<'a> KeyProgram<'a> {
-    async fn new(frame: &Frame, table: &Table, key: &'a Key) -> Result<Self, Error> {
-        let texts = KeyTexts::of(&table.columns, key);
-        let mut rules = Vec::new();
-        for text in [texts.condition()].into_iter().chain(texts.guarded_elements()) {
-            rules.push(RowRule::Indexed(parse_expression(&text)?));
-        }
-        let mut query =
-            plan_query::bind_row_rules(&frame.with_stored_names(), table, rules).await?.query;
-        if let Relation::Map { input, .. } = &mut query.relation {
-            **input = Relation::Filter { input: input.clone(), conditions: Vec::new() };
-        }
-        let lowered = lower_per_row(&query, &plan_query::lowering_environment(frame, &[]))?;
-        let lowered = lowered.expect("rules have no subqueries");
-        Ok(Self {
-            key,
-            frame: frame.clone(),
-            scanned: lowered
-                .outputs
-                .iter()
-                .map(|output| over_table(table, output))
-                .collect::<Result<_, _>>()?,
-            program: CompiledQuery::of_planned(lowered, &frame.ctx)?,
-            types: query.output.iter().map(|column| column.pg_type).collect(),
-        })
+    fn program_of(&self, key: &Key) -> Option<&KeyProgram> {
+        self.programs.all.iter().find(|program| program.key == *key)
     }
 }
 
@@ -217,19 +171,6 @@ pub(super) fn identifying_positions(table: &Table, key: &Key) -> Vec<usize> {
     positions
         .filter(|at| read.is_empty() || read.contains(column_at(table, *at).stored_name()))
         .collect()
-}
-
-/// Returns an expression with the names of the table's columns.
-fn over_table(table: &Table, open: &OpenExpression) -> Result<Expr, Error> {
-    let rename = |part: Expr| {
-        let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
-        let input = open.inputs.get(open.schema.index_of_column(column)?);
-        let Some(ExpressionInput::Column(at)) = input else {
-            unreachable!("it reads only columns")
-        };
-        Ok(Transformed::yes(ident(&column_at(table, *at).name)))
-    };
-    Ok(open.expr.clone().transform_up(rename)?.data)
 }
 
 fn column_at(table: &Table, position: usize) -> &Column {

@@ -147,6 +147,71 @@ fn an_ordered_append_and_a_searching_writer_exclude_each_other() {
 }
 
 #[test]
+fn a_first_change_that_meets_a_held_row_starts_over() {
+    let cluster = Cluster::start(3);
+    let (mut holder, mut other) = (cluster.session(), cluster.session());
+    must(&cluster, &mut holder, "CREATE TABLE t (id int PRIMARY KEY, n int)");
+    must(&cluster, &mut holder, "INSERT INTO t VALUES (1, 0), (2, 0)");
+    must(&cluster, &mut other, "SET lock_timeout = 20");
+    let table = cluster.engine.catalog.image().catalog.table_named("public", "t").unwrap().id;
+    let count_skipped = || {
+        let is_skipped =
+            || !cluster.engine.backoff.admit_write(table, WriteAssumption::NoCompetitor);
+        std::iter::repeat_with(is_skipped).take_while(|skipped| *skipped).count()
+    };
+    for change in [
+        "UPDATE t SET n = n + 10 WHERE id = 1",
+        "DELETE FROM t WHERE id = 1",
+        "INSERT INTO t VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET n = t.n + 10",
+    ] {
+        must(&cluster, &mut holder, "BEGIN");
+        must(&cluster, &mut holder, "UPDATE t SET n = n + 1 WHERE id = 1");
+        assert_eq!(count_skipped(), 0, "nobody competes with the holder");
+        must(&cluster, &mut other, "BEGIN");
+        must(&cluster, &mut other, "SAVEPOINT s");
+        assert!(cluster.run(&mut other, change).contains("55P03"), "{change}");
+        assert!(count_skipped() > 0, "{change} has tried one round");
+        must(&cluster, &mut other, "ROLLBACK TO s");
+        must(&cluster, &mut other, "UPDATE t SET n = n + 100 WHERE id = 2");
+        must(&cluster, &mut other, "COMMIT");
+        must(&cluster, &mut holder, "COMMIT");
+    }
+    assert!(must(&cluster, &mut other, "SELECT * FROM t ORDER BY id").contains("1|3\n2|300\n"));
+}
+
+#[test]
+fn computed_keys_follow_their_table_and_its_functions() {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    let function =
+        |body| format!("CREATE OR REPLACE FUNCTION f(w text) RETURNS text IMMUTABLE RETURN {body}");
+    for (sql, is_refused) in [
+        ("CREATE TABLE t (w text)", false),
+        ("CREATE UNIQUE INDEX i ON t (lower(w))", false),
+        ("INSERT INTO t VALUES ('ab')", false),
+        ("INSERT INTO t VALUES ('AB')", true),
+        ("DROP INDEX i", false),
+        ("CREATE UNIQUE INDEX i ON t (left(w, 1))", false),
+        ("INSERT INTO t VALUES ('AB')", false),
+        ("INSERT INTO t VALUES ('ac')", true),
+        ("DROP INDEX i", false),
+        (&function("w"), false),
+        ("CREATE UNIQUE INDEX i ON t (f(w))", false),
+        ("INSERT INTO t VALUES ('c')", false),
+        ("DELETE FROM t", false),
+        (&function("upper(w)"), false),
+        ("INSERT INTO t VALUES ('c'), ('C')", true),
+    ] {
+        let output = cluster.run(&mut session, sql);
+        assert_eq!(
+            (output.contains("ERROR"), output.contains("23505")),
+            (is_refused, is_refused),
+            "{sql}: {output}"
+        );
+    }
+}
+
+#[test]
 fn a_refused_append_keeps_the_earlier_rows_of_its_transaction() {
     let (cluster, mut session) = start_with_table("int");
     for sql in [
