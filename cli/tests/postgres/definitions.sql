@@ -56,6 +56,20 @@ SELECT relname, pg_get_viewdef(oid), pg_get_viewdef(oid, true) FROM pg_class WHE
 SELECT definition FROM pg_views WHERE viewname = 'v02' UNION ALL SELECT definition FROM pg_matviews UNION ALL SELECT view_definition FROM information_schema.views WHERE table_name = 'v01';
 SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE ev_class = 'v01'::regclass;
 
+-- Conversions that change values, and other syntax.
+CREATE FUNCTION pick(a text) RETURNS int LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION pick(a int, b int) RETURNS int LANGUAGE sql AS 'SELECT 2';
+CREATE VIEW v10 AS select array[1.55, x]::numeric(3,1)[] AS e, array['abc', name]::varchar(2)[] AS w, 1.55::numeric(3,1) AS n, (-1.55)::numeric(3,1) AS o, percent '1.234' AS c, coalesce(p, p) AS p from t;
+CREATE VIEW v11 AS select concat_ws('-', name, 'a') AS c, jsonb_extract_path_text(doc, 'b', 'c') AS j, pick(name), to_jsonb(t) AS r from t where name in (select label from s.u) and 'x' = any (select label from v01) and a < all (select n from d);
+CREATE VIEW v12 AS select current_timestamp(3) AS c, interval '1' day AS i, substring(name from 2 for 3) AS s, substring(name, 2) AS u, substr(name, 1, 2) AS w, trim(leading 'a' from name) AS l from t;
+SELECT relname, pg_get_viewdef(oid), pg_get_viewdef(oid, true) FROM pg_class WHERE relname ~ '^v1';
+CREATE TABLE e (a int DEFAULT NULL, v varchar(3) DEFAULT NULL, n text, at timestamp);
+CREATE INDEX i4 ON e ((lower(n) COLLATE "C"), a int4_ops, (at::date), (extract(year from at)));
+SELECT attname, atthasdef, (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum)) FROM pg_attribute WHERE attrelid IN ('e'::regclass, 'i4'::regclass) AND attnum > 0;
+SELECT pg_get_indexdef(indexrelid), pg_get_indexdef(indexrelid, 1, true), pg_get_expr(indexprs, indrelid) FROM pg_index WHERE indrelid = 'e'::regclass;
+CREATE TABLE _e (a int);
+SELECT typtype, count(DISTINCT typname) FROM pg_type WHERE typname ~ '^_*e$' AND typname NOT IN (SELECT relname FROM pg_class WHERE oid <> typrelid) GROUP BY 1;
+
 -- Names follow the search path.
 SET search_path = s;
 SELECT pg_get_viewdef('public.v03'), (SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c09');

@@ -82,7 +82,13 @@ impl<'a> ColumnDescription<'a> {
             ..Self::plain(&column.name, PgType::of_column(column.column_type))
         };
         match &column.generated {
-            None => Self { default: column.default.as_deref().map(shown_default), ..plain },
+            None => {
+                // PostgreSQL keeps DEFAULT NULL only where it converts the NULL.
+                let is_converted = plain.pg_type.modifier >= 0 || column.domain.is_some();
+                let default =
+                    column.default.as_deref().filter(|text| is_converted || *text != "NULL");
+                Self { default: default.map(shown_default), ..plain }
+            }
             Some(Generated::Identity { always }) => {
                 Self { identity_always: Some(*always), ..plain }
             }

@@ -101,7 +101,7 @@ impl StoredCluster {
         answers.retain(|statement, _| selects(statement));
         assert!(!answers.is_empty(), "{self:?}: no statement is selected");
         for (statement, recorded) in answers {
-            let recorded = without_store_ids(&with_jsonb_config(&recorded));
+            let recorded = without_store_ids(&with_normal_defaults(&with_jsonb_config(&recorded)));
             let found = without_store_ids(&format_answer(client, &statement).await);
             assert_eq!(found, recorded, "{self:?}: {statement}");
         }
@@ -162,6 +162,14 @@ fn with_jsonb_config(recorded: &str) -> String {
         }
         None => recorded.to_owned(),
     }
+}
+
+/// Gives the recorded defaults of `orders` the texts that PostgreSQL shows. Releases up to 0.4 return them as they were written.
+fn with_normal_defaults(recorded: &str) -> String {
+    recorded.replace(
+        "price * 2\ncode|'c'|NO|NO|\nremark|'none'|",
+        "(price * (2)::numeric)\ncode|'c'::text|NO|NO|\nremark|'none'::text|",
+    )
 }
 
 /// Runs a statement, and returns its rows as `psql -At` prints them, or else `ERROR` and the SQLSTATE.

@@ -67,7 +67,7 @@ pub use template::{QueryTemplate, ScanConditions};
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
 use crate::{
     Error,
-    binder::tree::{BoundQuery, ColumnId, SessionValue},
+    binder::tree::{BoundQuery, ColumnId, Scalar, ScalarKind, SessionValue},
     functions::call::KernelCalls,
     pg_types::text_output::TextStyle,
 };
@@ -112,6 +112,10 @@ pub fn lower_query(
     environment: &Environment,
     strictness: Strictness,
 ) -> Result<LoweredQuery, Error> {
+    // Functions such as `pg_get_expr` bind a text for each row, and may warn of it.
+    let mut shows_definition = |value: &Scalar| matches!(&value.kind, ScalarKind::External(function, _) if function.name().starts_with("pg_get_"));
+    let strictness =
+        if query.relation.any(&mut shows_definition) { Strictness::Strict } else { strictness };
     lower_with(Lowering::new(environment, strictness), query)
 }
 

@@ -94,13 +94,12 @@ typed_row! {
 
 pub(crate) fn types(image: &Image) -> Vec<TypeRow> {
     let own = image.catalog.user_types().flat_map(|own| super::user_types::type_rows(image, own));
-    let of_rows = image.catalog.relations().filter_map(super::row_types::RowType::of);
     catalog()
         .types()
         .iter()
         .map(type_row)
         .chain(own)
-        .chain(of_rows.flat_map(|own| own.type_rows(image)))
+        .chain(super::row_types::RowType::all_rows(image))
         .collect()
 }
 

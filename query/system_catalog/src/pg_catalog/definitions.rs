@@ -22,13 +22,14 @@ use serde::{Deserialize, Serialize};
 use super::{
     dump::{JobView, portable_text},
     functions::{number, text},
+    indexes::drop_default_classes,
     oid::{self, SessionCatalog},
     triggers,
 };
 use crate::{
     foreign_key_ddl,
     indexes::{RelationIndex, element_text},
-    row_expression,
+    row_expression::{self, split_collation},
     trigger_ddl::condition_text,
     typed_row::TypedColumn,
     user_types::{domains::direct_base, sql_name},
@@ -46,11 +47,11 @@ pub trait TextBinder: Send + Sync {
     /// Returns the normal form of the text for which a statement stands. Without one, it warns.
     fn deparse(&self, sql: &str, form: TextForm, is_pretty: bool) -> Option<NormalText>;
 
-    /// Tells a client that does not dump that it gets a stored text. `reason` is empty or begins with a colon.
-    fn warn_of_stored_text(&self, reason: &str);
+    /// Tells a client that does not dump that the text for which a statement stands is not in its normal form.
+    fn warn_of_form(&self, sql: &str, reason: &str);
 
-    /// Returns the type of the first column of a query.
-    fn find_result_type(&self, sql: &str) -> Option<PgType>;
+    /// Returns the name and the type of the first column of a query.
+    fn describe_result(&self, sql: &str) -> Option<(String, PgType)>;
 
     /// Returns the standard body of a routine, with each statement as [`Self::deparse`] gives it.
     fn deparse_body(&self, routine: &Routine) -> Result<String, Error>;
@@ -149,7 +150,13 @@ pub(super) fn of_index(session: &SessionCatalog, values: Values<'_>) -> ShownTex
 pub(super) fn of_view(session: &SessionCatalog, values: Values<'_>) -> ShownText {
     let is_pretty = is_set(values, 1) || matches!(values.get(1), Some(ScalarValue::Int32(_)));
     let oid = text(values, 0).and_then(|name| oid::of_name(session, &name));
-    oid.map_or(Ok(None), |oid| show_view(session, oid, is_pretty))
+    let shown = oid.map_or(Ok(None), |oid| show_view(session, oid, is_pretty))?;
+    if let (Some(text), Some(ScalarValue::Int32(Some(width)))) = (&shown, values.get(1))
+        && *width != 0
+    {
+        session.binder.warn_of_form(text, "its lines are not filled to a width");
+    }
+    Ok(shown)
 }
 
 /// `pg_get_ruledef(rule [, pretty])`.
@@ -160,10 +167,18 @@ pub(super) fn of_rule(session: &SessionCatalog, values: Values<'_>) -> ShownText
     }))
 }
 
-/// Returns the type of an expression over the columns of a relation.
-pub(super) fn find_type(session: &SessionCatalog, relation: Relation<'_>, text: &str) -> PgType {
+/// Returns the name and the type that an expression has as a column of an index.
+pub(super) fn describe_element(
+    session: &SessionCatalog,
+    relation: Relation<'_>,
+    text: &str,
+) -> (String, PgType) {
     let sql = format!("SELECT {text}{}", from_clause(relation));
-    session.binder.find_result_type(&sql).unwrap_or(PgType::TEXT)
+    let (name, pg_type) = session.binder.describe_result(&sql).unzip();
+    (
+        name.filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned()),
+        pg_type.unwrap_or(PgType::TEXT),
+    )
 }
 
 /// Returns the condition of a trigger.
@@ -254,14 +269,16 @@ fn show_domain_check(
 
 /// Returns the definition of an index, or that of its column with a number from 1.
 fn show_index(session: &SessionCatalog, oid: i64, column: i64, is_pretty: bool) -> ShownText {
-    let Some(index) = oid::index(session, oid) else { return Ok(None) };
+    let Some(mut index) = oid::index(session, oid) else { return Ok(None) };
+    drop_default_classes(session, &mut index);
     let mut values = Vec::new();
     for (number, (written, expression)) in
         (1..).zip(index.value_texts().into_iter().zip(index.value_expressions()))
     {
         if column == 0 || column == number {
             values.push(match expression {
-                Some(text) => show_element(session, &index, &text, is_pretty)?,
+                Some(text) if column == 0 => show_element(session, &index, &text, is_pretty)?,
+                Some(text) => show_element(session, &index, &split_collation(&text).0, is_pretty)?,
                 None => written,
             });
         }
@@ -287,12 +304,13 @@ fn show_element(
     text: &str,
     is_pretty: bool,
 ) -> Result<String, Error> {
-    let (value, collation) = row_expression::split_collation(text);
+    let (value, collation) = split_collation(text);
     let form = TextForm::Values(ColumnSpelling::Unqualified, PgType::UNKNOWN);
-    let is_column = row_expression::is_column(&value);
     Ok(match show_values(session, &value, &from_clause(index.relation), form, is_pretty)? {
         (_, None) => element_text(text),
-        (value, Some(is_call)) if is_call || is_column => value + &collation,
+        (value, Some(is_call)) if is_call || row_expression::is_column(&value) => {
+            value + &collation
+        }
         (value, Some(_)) => format!("({value}){collation}"),
     })
 }
@@ -302,12 +320,12 @@ fn show_view(session: &SessionCatalog, oid: i64, is_pretty: bool) -> ShownText {
         let of_jobs = || JobView::find(&session.catalog, oid).map(|_| JobView::QUERY.into());
         return Ok(oid::view(oid).and_then(|table| table.definition()).or_else(of_jobs));
     };
+    let sql = view_query::current_text(&session.catalog, view);
     if view_query::has_former_names(&session.catalog, view) {
-        session.binder.warn_of_stored_text(": a source of the view has changed its names");
+        session.binder.warn_of_form(&sql, "a source of the view has changed its names");
         return portable_text::of_view(session, view).map(Some);
     }
     let names = view.relation.columns().into_iter().map(|column| column.name);
-    let sql = view_query::current_text(&session.catalog, view);
     Ok(Some(match session.binder.deparse(&sql, TextForm::View(names.collect()), is_pretty) {
         Some(normal) => portable_text::of_expression(session, &normal.text)? + ";",
         None => portable_text::of_view(session, view)?,

@@ -8,12 +8,13 @@ use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
     data::{TypeDetails, operator_class},
-    definitions::{DefinitionSource, find_type},
+    definitions::{DefinitionSource, describe_element},
     oid::{self, SessionCatalog},
 };
 use crate::{
     columns::ColumnDescription,
     indexes::RelationIndex,
+    row_expression::split_collation,
     row_source::SystemTableContext,
     typed_row::{signed, typed_row},
 };
@@ -55,7 +56,8 @@ fn index_row(image: &SessionCatalog, index: &RelationIndex<'_>) -> IndexRow {
     let elements = &index.definition.elements;
     let positions = index.column_positions();
     let expressions = elements.iter().filter_map(IndexElement::expression);
-    let expressions: Vec<String> = expressions.map(|value| index.expression_text(value)).collect();
+    let expressions: Vec<String> =
+        expressions.map(|value| split_collation(&index.expression_text(value)).0).collect();
     let flags =
         |element: &IndexElement| i64::from(element.descending) + 2 * i64::from(element.nulls_first);
     let method = oid::of_index_method(&index.definition.method);
@@ -95,6 +97,21 @@ fn index_row(image: &SessionCatalog, index: &RelationIndex<'_>) -> IndexRow {
     }
 }
 
+/// Removes the operator classes that the elements would have anyway.
+pub(super) fn drop_default_classes(session: &SessionCatalog, index: &mut RelationIndex<'_>) {
+    if index.definition.elements.iter().all(|own| own.operator_class.is_none()) {
+        return;
+    }
+    let method = oid::of_index_method(&index.definition.method);
+    let columns = index_columns(session, index);
+    for (element, (_, pg_type)) in index.definition.to_mut().elements.iter_mut().zip(columns) {
+        let default = operator_class(method, None, pg_type);
+        element
+            .operator_class
+            .take_if(|name| default != 0 && operator_class(method, Some(name), pg_type) == default);
+    }
+}
+
 /// Returns the names and types of an index's columns.
 pub(super) fn index_columns(
     session: &SessionCatalog,
@@ -103,13 +120,12 @@ pub(super) fn index_columns(
     let of_table = ColumnDescription::all(index.relation);
     let mut columns: Vec<(String, PgType)> = Vec::new();
     for (position, text) in index.column_positions().into_iter().zip(index.value_texts()) {
-        let function = text.split_once('(').map(|(name, _)| name).filter(|name| !name.is_empty());
         let (stem, pg_type) = match position.and_then(|at| of_table.get(at)) {
-            Some(column) => (column.name, column.pg_type),
-            None => (function.unwrap_or("expr"), find_type(session, index.relation, &text)),
+            Some(column) => (column.name.to_owned(), column.pg_type),
+            None => describe_element(session, index.relation, &text),
         };
-        let mut names = std::iter::once(stem.to_owned())
-            .chain((1_u32..).map(|number| format!("{stem}{number}")));
+        let mut names =
+            std::iter::once(stem.clone()).chain((1_u32..).map(|number| format!("{stem}{number}")));
         let name = names.find(|name| columns.iter().all(|(taken, _)| taken != name));
         columns.push((name.expect("some number is free"), pg_type));
     }

@@ -1,7 +1,9 @@
 //! The row types of tables and views in `pg_type`, and their arrays.
 
+use std::collections::HashSet;
+
 use hypertide_meta::{Image, catalog::Relation};
-use hypertide_proto::{ids::TableId, routine::RoutineType};
+use hypertide_proto::{ids::TableId, routine::RoutineType, schema::NAME_BYTES_MAX};
 use hypertide_sql::pg_types::{
     catalog::catalog,
     pg_type::PgType,
@@ -72,8 +74,26 @@ impl<'a> RowType<'a> {
         if self.is_array { name + "[]" } else { name }
     }
 
-    /// Returns the rows of `pg_type` for the type and its arrays.
-    pub(super) fn type_rows(self, image: &Image) -> [TypeRow; 2] {
+    /// Returns the rows of `pg_type` for all row types and their arrays.
+    pub(super) fn all_rows(image: &'a Image) -> Vec<TypeRow> {
+        let all = || image.catalog.relations().filter_map(Self::of);
+        let mut taken: HashSet<_> =
+            all().map(|own| (own.relation.schema(), own.relation.name().to_owned())).collect();
+        let rows = all().flat_map(|own| {
+            let mut name = own.relation.name().to_owned();
+            for _ in 0..NAME_BYTES_MAX {
+                name.insert(0, '_');
+                name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+                if taken.insert((own.relation.schema(), name.clone())) {
+                    break;
+                }
+            }
+            own.type_rows(image, name)
+        });
+        rows.collect()
+    }
+
+    fn type_rows(self, image: &Image, array_name: String) -> [TypeRow; 2] {
         let Self { relation, .. } = self;
         let record = catalog().type_entry(PgType::RECORD.oid).expect("it is built in");
         let records = catalog().type_entry(record.array).expect("it is built in");
@@ -93,7 +113,7 @@ impl<'a> RowType<'a> {
         };
         let array = TypeRow {
             oid: self.array().oid(),
-            typname: format!("_{}", relation.name()),
+            typname: array_name,
             typtype: 'b',
             typcategory: 'A',
             typelem: self.oid(),

@@ -26,6 +26,8 @@ use crate::session::{Frame, sequences::wait_for};
 
 /// Greatest length of a statement that is deparsed. The work grows with the square of its depth.
 const DEPARSED_BYTES_MAX: usize = 16 << 10;
+/// Length of the start of a text by which a warning names it.
+const QUOTED_CHARACTERS_MAX: usize = 80;
 
 impl Frame {
     /// Returns the catalog for the functions of `pg_catalog`.
@@ -64,10 +66,10 @@ impl Frame {
         binding.await
     }
 
-    async fn bind_result_type(&self, sql: &str) -> Result<Option<PgType>, Error> {
+    async fn bind_first_column(&self, sql: &str) -> Result<Option<(String, PgType)>, Error> {
         let binding = bind(self, parse_query(sql)?, Vec::new(), |query, schema, environment| {
             let bound = Binder::new(schema, environment).bind_query(query)?;
-            Ok(bound.output.first().map(|column| column.pg_type))
+            Ok(bound.output.first().map(|column| (column.name.clone(), column.pg_type)))
         });
         binding.await
     }
@@ -79,25 +81,30 @@ impl TextBinder for Frame {
         if self.facts.settings.is_dumping() {
             return None;
         }
+        let has_escapes = !self.facts.settings.on("standard_conforming_strings");
         let reason = match wait_for(self.bind_normal_text(sql, form, is_pretty)) {
+            Ok(Some(normal)) if has_escapes && normal.text.contains('\\') => {
+                "it has backslashes".to_owned()
+            }
             Ok(Some(normal)) => return Some(normal),
-            Ok(None) => String::new(),
-            Err(error) => format!(": {error}"),
+            Ok(None) => "it has rare syntax".to_owned(),
+            Err(error) => error.to_string(),
         };
-        self.warn_of_stored_text(&reason);
+        self.warn_of_form(sql, &reason);
         None
     }
 
-    fn warn_of_stored_text(&self, reason: &str) {
+    fn warn_of_form(&self, sql: &str, reason: &str) {
         if !self.facts.settings.is_dumping() {
+            let start: String = sql.trim_start().chars().take(QUOTED_CHARACTERS_MAX).collect();
             self.warn(format!(
-                "a definition is shown as it was written, not in PostgreSQL's normal form{reason}"
+                "the definition \"{start}\" is not shown in PostgreSQL's normal form: {reason}"
             ));
         }
     }
 
-    fn find_result_type(&self, sql: &str) -> Option<PgType> {
-        wait_for(self.bind_result_type(sql)).unwrap_or_else(|error| {
+    fn describe_result(&self, sql: &str) -> Option<(String, PgType)> {
+        wait_for(self.bind_first_column(sql)).unwrap_or_else(|error| {
             self.warn(format!("an expression of an index is shown with the type text: {error}"));
             None
         })

@@ -19,13 +19,24 @@ use super::{
     quote,
 };
 use crate::{
-    binder::routine::value_type,
+    binder::routine::{UserRoutine, value_type},
     parser::table_name,
     pg_types::{
-        catalog::{ResolvedFunction, catalog, resolve_function},
+        catalog::{ResolvedFunction, catalog, is_pseudo, resolve_function},
         pg_type::PgType,
     },
 };
+
+/// Words that may have a precision in parentheses.
+const CLOCK_WORDS: [&str; 4] = ["current_time", "current_timestamp", "localtime", "localtimestamp"];
+
+/// The name of a function for this session, and the types to which the arguments of a call are converted.
+struct CallSignature {
+    name: String,
+    types: Vec<PgType>,
+    /// Position of the first argument that belongs to a VARIADIC array.
+    array_start: Option<usize>,
+}
 
 impl TextPrinter<'_> {
     pub(super) fn write_call(&mut self, call: &Function, result: PgType) -> Option<ExpressionText> {
@@ -38,6 +49,9 @@ impl TextPrinter<'_> {
             }
             FunctionArguments::List(list) => list,
         };
+        if CLOCK_WORDS.contains(&name.as_str()) {
+            return Some(LikeCall.with(format!("{}({list})", name.to_ascii_uppercase())));
+        }
         call.within_group.is_empty().then_some(())?;
         let mut end = match &call.filter {
             Some(condition) => format!(" FILTER (WHERE {})", self.write_condition(condition)?),
@@ -57,18 +71,24 @@ impl TextPrinter<'_> {
             }
         }
         let given: Vec<_> = values.iter().map(|own| self.type_of(own)).collect::<Option<_>>()?;
-        let (shape, (shown, types)) = match (schema.as_deref(), name.as_str(), given.as_slice()) {
+        let of_word =
+            |types| CallSignature { name: name.to_ascii_uppercase(), types, array_start: None };
+        let (shape, signature) = match (schema.as_deref(), name.as_str(), given.as_slice()) {
             (None, "coalesce" | "greatest" | "least", _) => {
-                (LikeCall, (name.to_ascii_uppercase(), vec![result; given.len()]))
+                (LikeCall, of_word(vec![result; given.len()]))
             }
             (None, "nullif", [left, right]) => {
-                (LikeCall, ("NULLIF".to_owned(), operand_types(*left, "=", *right)?.into()))
+                (LikeCall, of_word(operand_types(*left, "=", *right)?.into()))
             }
             (schema, ..) => (Call, self.find_signature(schema, &name, &given)?),
         };
-        let values =
-            values.into_iter().enumerate().map(|(at, value)| self.write_as(value, *types.get(at)?));
-        let mut values = join(values, ", ")?;
+        let CallSignature { name: shown, types, array_start } = signature;
+        let texts = values.into_iter().enumerate().map(|(at, value)| {
+            let start = if array_start == Some(at) { "VARIADIC ARRAY[" } else { "" };
+            Some(format!("{start}{}", self.write_as(value, *types.get(at)?)?))
+        });
+        let mut values = join(texts, ", ")?;
+        values.extend(array_start.map(|_| ']'));
         if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
             values.insert_str(0, "DISTINCT ");
         }
@@ -97,16 +117,51 @@ impl TextPrinter<'_> {
             Expr::Floor { expr: inner, field } | Expr::Ceil { expr: inner, field } => {
                 (*field == CeilFloorKind::DateTimeField(DateTimeField::NoDateTime)).then_some(())?;
                 let name = if matches!(expr, Expr::Floor { .. }) { "floor" } else { "ceil" };
-                let (_, types) = self.find_signature(None, name, &[self.type_of(inner)?])?;
+                let types = self.find_signature(None, name, &[self.type_of(inner)?])?.types;
                 format!("{name}({})", self.write_as(inner, *types.first()?)?)
             }
             Expr::Position { expr, r#in } => {
                 let [text, part] = self.write_arguments("position", [r#in, expr])?;
                 format!("POSITION(({part}) IN ({text}))")
             }
-            Expr::Trim { trim_where, trim_what: None, expr, trim_characters: None } => {
-                let [text] = self.write_arguments("btrim", [expr])?;
-                format!("TRIM({} FROM {text})", trim_where.unwrap_or(TrimWhereField::Both))
+            Expr::Trim { trim_where, trim_what, expr, trim_characters: None } => {
+                let side = trim_where.unwrap_or(TrimWhereField::Both);
+                match trim_what {
+                    None => {
+                        let [text] = self.write_arguments("btrim", [expr])?;
+                        format!("TRIM({side} FROM {text})")
+                    }
+                    Some(what) => {
+                        let [text, what] = self.write_arguments("btrim", [expr, what])?;
+                        format!("TRIM({side} {what} FROM {text})")
+                    }
+                }
+            }
+            Expr::Substring {
+                expr,
+                substring_from: Some(start),
+                substring_for,
+                special,
+                shorthand,
+            } => {
+                let name = if *shorthand { "substr" } else { "substring" };
+                let values: Vec<&Expr> =
+                    [expr, start].into_iter().chain(substring_for).map(AsRef::as_ref).collect();
+                let given: Vec<_> =
+                    values.iter().map(|own| self.type_of(own)).collect::<Option<_>>()?;
+                let CallSignature { name, types, .. } = self.find_signature(None, name, &given)?;
+                let pairs = values.into_iter().zip(types);
+                if *special {
+                    format!(
+                        "{name}({})",
+                        join(pairs.map(|(own, target)| self.write_as(own, target)), ", ")?
+                    )
+                } else {
+                    let texts = pairs.zip(["", "FROM ", "FOR "]).map(|((own, target), word)| {
+                        Some(format!("{word}{}", self.write_assigned(own, target)?))
+                    });
+                    format!("SUBSTRING({})", join(texts, " ")?)
+                }
             }
             _ => return None,
         };
@@ -120,7 +175,7 @@ impl TextPrinter<'_> {
         values: [&Expr; N],
     ) -> Option<[ExpressionText; N]> {
         let given: Vec<_> = values.iter().map(|own| self.type_of(own)).collect::<Option<_>>()?;
-        let (_, types) = self.find_signature(None, function, &given)?;
+        let types = self.find_signature(None, function, &given)?.types;
         let texts =
             values.into_iter().zip(types).map(|(own, target)| self.write_assigned(own, target));
         texts.collect::<Option<Vec<_>>>()?.try_into().ok()
@@ -158,40 +213,54 @@ impl TextPrinter<'_> {
         Some(format!("{} {word}", self.write(distance)?))
     }
 
-    /// Returns the name of a function for this session, and the types to which its arguments are converted.
     fn find_signature(
         &self,
         schema: Option<&str>,
         name: &str,
         given: &[PgType],
-    ) -> Option<(String, Vec<PgType>)> {
-        let unconverted = vec![PgType::UNKNOWN; given.len()];
-        let visible = self.binder.schema.routines(None, name);
+    ) -> Option<CallSignature> {
         let own = schema.map_or_else(Vec::new, |own| self.binder.schema.routines(Some(own), name));
         let Some(schema) = schema.filter(|_| !own.is_empty()) else {
-            let ResolvedFunction::Call(call) = resolve_function(name, given, &[], false).ok()?
-            else {
-                return None;
-            };
-            return Some((
-                quote(name),
-                if call.procedure.variadic == 0 { call.arguments } else { unconverted },
-            ));
+            return built_in_signature(name, given);
         };
+        let mut candidates = own.iter().filter(|one| {
+            let inputs = one.definition.inputs();
+            let required = inputs.filter(|input| input.default.is_none()).count();
+            (required..=one.definition.inputs().count()).contains(&given.len())
+        });
+        let inputs = || own.iter().flat_map(|one| one.definition.inputs());
+        inputs().all(|input| input.mode != ParameterMode::Variadic).then_some(())?;
+        let types_of =
+            |one: &UserRoutine| one.definition.input_types().map(value_type).collect::<Vec<_>>();
+        let is_exact = |one: &&UserRoutine| {
+            types_of(one).iter().zip(given).all(|(own, given)| own.oid == given.oid)
+        };
+        let chosen = match candidates.clone().count() {
+            1 => candidates.next()?,
+            _ => candidates.find(is_exact)?,
+        };
+        let visible = self.binder.schema.routines(None, name);
         let is_visible = catalog().procedures(name).is_empty()
             && visible.iter().map(|one| one.id).eq(own.iter().map(|one| one.id));
-        let shown =
+        let name =
             if is_visible { quote(name) } else { format!("{}.{}", quote(schema), quote(name)) };
-        let [only] = own.as_slice() else { return Some((shown, unconverted)) };
-        let is_variadic =
-            only.definition.inputs().any(|input| input.mode == ParameterMode::Variadic);
-        Some((
-            shown,
-            if is_variadic {
-                unconverted
-            } else {
-                only.definition.input_types().map(value_type).collect()
-            },
-        ))
+        Some(CallSignature { name, types: types_of(chosen), array_start: None })
     }
+}
+
+fn built_in_signature(name: &str, given: &[PgType]) -> Option<CallSignature> {
+    let ResolvedFunction::Call(call) = resolve_function(name, given, &[], false).ok()? else {
+        return None;
+    };
+    let mut signature =
+        CallSignature { name: quote(name), types: call.arguments, array_start: None };
+    if call.procedure.variadic != 0 {
+        let start = call.procedure.arguments.len() - 1;
+        if is_pseudo(PgType::of(call.procedure.variadic)) {
+            signature.types.iter_mut().skip(start).for_each(|own| *own = PgType::UNKNOWN);
+        } else {
+            signature.array_start = Some(start).filter(|start| *start < given.len());
+        }
+    }
+    Some(signature)
 }

@@ -2,7 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{AccessExpr, BinaryOperator, CaseWhen, Expr, Subscript, UnaryOperator, Value};
+use sqlparser::ast::{
+    AccessExpr, BinaryOperator, CaseWhen, Expr, Query, Subscript, UnaryOperator, Value,
+};
 
 use super::{
     ColumnSpelling, NameMeaning, TextPrinter, join,
@@ -10,6 +12,7 @@ use super::{
         ExpressionShape::{self, And, Atom, Not, Or, Other, Test},
         ExpressionText,
     },
+    queries::{OutputTargets, QueryText},
     quote,
 };
 use crate::{
@@ -19,7 +22,7 @@ use crate::{
         operand::{NOWHERE, Operand},
         tree::ScalarKind,
     },
-    parser::{regclass, table_name, tree_walk::walk_expressions},
+    parser::{fold, regclass, table_name, tree_walk::walk_expressions},
     pg_types::{
         catalog::{
             CastContext, CastMethod, cast_method, catalog, common_type, is_pseudo, resolve_operator,
@@ -64,6 +67,9 @@ impl TextPrinter<'_> {
         }
         match expr {
             Expr::Nested(inner) => self.write(inner),
+            Expr::Identifier(table) if self.type_of(expr)? == PgType::RECORD => {
+                Some(Atom.with(format!("{}.*", quote(&fold(table)))))
+            }
             Expr::Value(literal) => match &literal.value {
                 Value::Boolean(value) => Some(Atom.with(value.to_string())),
                 Value::Placeholder(name) => Some(Atom.with(name.clone())),
@@ -71,9 +77,12 @@ impl TextPrinter<'_> {
                 _ => self.write_literal(untyped_literal(expr)?, PgType::TEXT),
             },
             Expr::TypedString(literal) => {
-                self.write_literal(&literal.value.value, self.type_of(expr)?)
+                let target = self.binder.find_type(&literal.data_type).ok()?;
+                let is_domain = self.binder.base_type(target) != target;
+                let target = if is_domain { target } else { self.type_of(expr)? };
+                self.write_cast(&Expr::Value(literal.value.clone()), target)
             }
-            Expr::Interval(interval) if interval.leading_field.is_none() => {
+            Expr::Interval(interval) => {
                 self.write_literal(untyped_literal(&interval.value)?, self.type_of(expr)?)
             }
             Expr::Cast { expr, data_type, .. } => {
@@ -93,7 +102,7 @@ impl TextPrinter<'_> {
             Expr::BinaryOp { left, op, right } => {
                 self.write_operator(left, &operator_name(op).ok()?, right)
             }
-            Expr::Function(call) => self.write_call(call, self.type_of(expr)?),
+            Expr::Function(call) => self.write_call(call, self.declared_type_of(expr)?),
             Expr::Array(array) => {
                 self.write_array(&array.elem, catalog().element_of(self.type_of(expr)?)?)
             }
@@ -101,7 +110,7 @@ impl TextPrinter<'_> {
                 self.write_element(root, access_chain).map(|text| Atom.with(text))
             }
             Expr::Case { operand, conditions, else_result, .. } => {
-                let result = self.type_of(expr)?;
+                let result = self.declared_type_of(expr)?;
                 let text = self.indented(4, |own| {
                     own.write_case(operand.as_deref(), conditions, else_result.as_deref(), result)
                 });
@@ -166,8 +175,7 @@ impl TextPrinter<'_> {
                 Some(self.negate_if(*negated, test))
             }
             Expr::InSubquery { expr, subquery, negated } => {
-                let value = self.write_assigned(expr, PgType::UNKNOWN)?;
-                let test = Test.with(format!("({value} IN {})", self.write_subquery(subquery)?));
+                let test = self.write_membership(expr, "=", "IN", subquery)?;
                 Some(self.negate_if(*negated, test))
             }
             _ => self.write_syntax_call(expr),
@@ -204,10 +212,25 @@ impl TextPrinter<'_> {
         if let (Expr::Array(array), Some(element)) =
             (without_brackets(expr), catalog().element_of(target).filter(|_| base == target))
         {
-            return self.write_array(&array.elem, element);
+            let element = element.with_modifier(target.modifier);
+            let texts = array.elem.iter().map(|own| self.write_cast(own, element));
+            let texts = join(texts, ", ")?;
+            return self.enclose_elements(&array.elem, &texts, element);
         }
         let (value, own) = (self.write(expr)?, self.declared_type_of(expr)?);
-        Some(if own == target { value } else { self.convert(value, own, target) })
+        let is_number = value.shape == Atom
+            && matches!(without_brackets(expr), Expr::Value(_) | Expr::UnaryOp { .. });
+        Some(match own == target {
+            true => value,
+            // A constant takes the modifier itself.
+            false if is_number && own.oid == target.oid => self.label_constant(value, target),
+            false => self.convert(value, own, target),
+        })
+    }
+
+    fn label_constant(&self, value: ExpressionText, target: PgType) -> ExpressionText {
+        let digits = value.text.split_once("::").map_or(value.text.as_str(), |(digits, _)| digits);
+        Atom.with(format!("{digits}::{}", self.type_name(target)))
     }
 
     fn convert(&self, value: ExpressionText, from: PgType, to: PgType) -> ExpressionText {
@@ -343,11 +366,33 @@ impl TextPrinter<'_> {
         array: &Expr,
     ) -> Option<ExpressionText> {
         let name = operator_name(operator).ok()?;
+        if let Expr::Subquery(query) = array {
+            let words = if name == "=" && word == "ANY" {
+                "IN".to_owned()
+            } else {
+                format!("{name} {word}")
+            };
+            return self.write_membership(left, &name, &words, query);
+        }
         let element = catalog().element_of(self.type_of(array)?).unwrap_or(PgType::UNKNOWN);
         let [first, second] = operand_types(self.type_of(left)?, &name, element)?;
         let array = self.write_as(array, catalog().array_of(second)?)?;
         let value = self.write_as(left, first)?;
         Some(self.quantify(value, &name, word, array))
+    }
+
+    /// Writes the comparison of a value with the rows of a subquery.
+    fn write_membership(
+        &mut self,
+        value: &Expr,
+        operator: &str,
+        words: &str,
+        query: &Query,
+    ) -> Option<ExpressionText> {
+        let QueryText { text, first_type, .. } =
+            self.write_nested(query, OutputTargets::UNNAMED)?;
+        let [target, _] = operand_types(self.type_of(value)?, operator, first_type?)?;
+        Some(Test.with(format!("({} {words} {text})", self.write_as(value, target)?)))
     }
 
     fn quantify(
@@ -392,6 +437,15 @@ impl TextPrinter<'_> {
 
     fn write_array(&mut self, elements: &[Expr], element: PgType) -> Option<ExpressionText> {
         let texts = join(elements.iter().map(|own| self.write_as(own, element)), ", ")?;
+        self.enclose_elements(elements, &texts, element)
+    }
+
+    fn enclose_elements(
+        &self,
+        elements: &[Expr],
+        texts: &str,
+        element: PgType,
+    ) -> Option<ExpressionText> {
         Some(Atom.with(match elements {
             [] => format!("ARRAY[]::{}", self.type_name(catalog().array_of(element)?)),
             [Expr::Array(_), ..] => return None,
@@ -401,6 +455,7 @@ impl TextPrinter<'_> {
 
     fn write_element(&mut self, array: &Expr, chain: &[AccessExpr]) -> Option<String> {
         let [AccessExpr::Subscript(Subscript::Index { index })] = chain else { return None };
+        catalog().element_of(self.type_of(array)?)?;
         let text = self.write(array)?;
         let index = self.write_assigned(index, PgType::UNKNOWN)?;
         Some(match self.meaning_of(without_brackets(array)) {

@@ -32,6 +32,7 @@ pub(super) struct OutputTargets<'t> {
 pub(super) struct QueryText {
     pub(super) text: String,
     pub(super) columns: Vec<String>,
+    pub(super) first_type: Option<PgType>,
 }
 
 /// An item of a select list.
@@ -97,7 +98,12 @@ impl TextPrinter<'_> {
         }
         self.tables.truncate(outer.0);
         self.common_tables.truncate(outer.1);
-        Some(QueryText { text, columns: outputs.into_iter().map(|own| own.name).collect() })
+        let first_type = outputs.first().and_then(|own| own.pg_type);
+        Some(QueryText {
+            text,
+            first_type,
+            columns: outputs.into_iter().map(|own| own.name).collect(),
+        })
     }
 
     fn write_with(&mut self, with: &With) -> Option<String> {
@@ -105,7 +111,7 @@ impl TextPrinter<'_> {
         let mut texts = Vec::new();
         for table in &with.cte_tables {
             (table.alias.columns.is_empty() && table.materialized.is_none()).then_some(())?;
-            let QueryText { text, columns } = self.indented(QUERY_INDENT, |own| {
+            let QueryText { text, columns, .. } = self.indented(QUERY_INDENT, |own| {
                 own.write_query(&table.query, OutputTargets::NAMED)
             })?;
             let (name, line) = (fold(&table.alias.name), self.new_line(QUERY_INDENT));
