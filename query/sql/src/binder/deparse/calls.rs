@@ -150,6 +150,7 @@ impl TextPrinter<'_> {
                 let given: Vec<_> =
                     values.iter().map(|own| self.type_of(own)).collect::<Option<_>>()?;
                 let CallSignature { name, types, .. } = self.find_signature(None, name, &given)?;
+                (*special || types.get(1) == Some(&PgType::INT4)).then_some(())?;
                 let pairs = values.into_iter().zip(types);
                 if *special {
                     format!(

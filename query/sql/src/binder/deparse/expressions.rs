@@ -25,7 +25,8 @@ use crate::{
     parser::{fold, regclass, table_name, tree_walk::walk_expressions},
     pg_types::{
         catalog::{
-            CastContext, CastMethod, cast_method, catalog, common_type, is_pseudo, resolve_operator,
+            CastContext, CastMethod, cast_method, catalog, common_type, is_polymorphic, is_pseudo,
+            resolve_operator,
         },
         pg_type::PgType,
         text_output::TextColumn,
@@ -47,6 +48,11 @@ impl TextPrinter<'_> {
     /// Writes an expression whose conversion is implied by its place. Only a literal shows the type.
     pub(super) fn write_assigned(&mut self, expr: &Expr, target: PgType) -> Option<ExpressionText> {
         match untyped_literal(expr) {
+            // The fields of an interval decide what its numbers mean.
+            Some(literal) if target.oid == PgType::INTERVAL.oid => {
+                self.write_literal(literal, target)
+            }
+            Some(_) if is_polymorphic(target.oid) => None,
             Some(literal) => self.write_literal(literal, PgType::of(target.oid)),
             None => self.write(expr),
         }
@@ -91,6 +97,7 @@ impl TextPrinter<'_> {
             }
             Expr::Collate { expr, collation } => {
                 let (_, name) = table_name(collation).ok()?;
+                (self.type_of(expr)? == PgType::TEXT).then_some(())?;
                 let value = self.write(expr)?;
                 let value = self.operand(value, Other, true);
                 Some(self.operation(Other, format!("{value} COLLATE {}", quote(&name))))
@@ -104,7 +111,7 @@ impl TextPrinter<'_> {
             }
             Expr::Function(call) => self.write_call(call, self.declared_type_of(expr)?),
             Expr::Array(array) => {
-                self.write_array(&array.elem, catalog().element_of(self.type_of(expr)?)?)
+                self.write_array(&array.elem, catalog().element_of(self.declared_type_of(expr)?)?)
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
                 self.write_element(root, access_chain).map(|text| Atom.with(text))
@@ -269,7 +276,9 @@ impl TextPrinter<'_> {
                 let (schema, name) = regclass(written).ok()?;
                 self.relation_name(schema.as_deref(), &name)
             }
-            _ => self.output_text(written, target).unwrap_or_else(|| written.to_owned()),
+            _ if target.enum_id().is_some() || is_pseudo(target) => written.to_owned(),
+            _ if target.oid == PgType::INTERVAL.oid => self.output_text(written, target)?,
+            _ => self.output_text(written, PgType::of(target.oid))?,
         };
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
         let quoted = standard_literal(&text);
@@ -278,13 +287,15 @@ impl TextPrinter<'_> {
             PgType::INT4 if is_unsigned => text,
             PgType::NUMERIC if is_unsigned && text.contains('.') => text,
             _ if is_pseudo(target) => quoted,
+            _ if target.oid == PgType::NUMERIC.oid && is_unsigned && text.contains('.') => {
+                format!("{text}::{}", self.type_name(target))
+            }
             _ => format!("{quoted}::{}", self.type_name(target)),
         }))
     }
 
     /// Returns the text of a literal as a query would return it.
     fn output_text(&mut self, written: &str, target: PgType) -> Option<String> {
-        (target.enum_id().is_none() && !is_pseudo(target)).then_some(())?;
         let read = self
             .binder
             .cast(Operand::text(written, NOWHERE), target, CastContext::Explicit)
@@ -376,7 +387,13 @@ impl TextPrinter<'_> {
         }
         let element = catalog().element_of(self.type_of(array)?).unwrap_or(PgType::UNKNOWN);
         let [first, second] = operand_types(self.type_of(left)?, &name, element)?;
-        let array = self.write_as(array, catalog().array_of(second)?)?;
+        let array_type = catalog().array_of(second)?;
+        let mut array = self.write_as(array, array_type)?;
+        if array.shape == Test {
+            // Without a cast, the subquery would stand for its rows.
+            let query = self.operand(array, Other, true);
+            array = Atom.with(format!("{query}::{}", self.type_name(array_type)));
+        }
         let value = self.write_as(left, first)?;
         Some(self.quantify(value, &name, word, array))
     }

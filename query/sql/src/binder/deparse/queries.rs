@@ -203,7 +203,9 @@ impl TextPrinter<'_> {
         wanted: PgType,
     ) -> Option<String> {
         let Some(value) = value else { return Some(String::new()) };
-        Some(format!("{}{word} {}", self.new_line(indent), self.write_assigned(value, wanted)?))
+        let text = self.write_assigned(value, wanted)?.text;
+        let text = if word == "LIMIT" && text == "NULL::bigint" { "ALL" } else { &text };
+        Some(format!("{}{word} {text}", self.new_line(indent)))
     }
 
     pub(super) fn list_outputs(
@@ -228,16 +230,16 @@ impl TextPrinter<'_> {
                 }
             };
             let expr = without_brackets(expr);
+            // A whole row would need a cast to its type here.
+            self.type_of(expr).filter(|own| *own != PgType::RECORD)?;
             let target = targets.types.get(outputs.len()).copied().unwrap_or(PgType::TEXT);
             let value = self.write_assigned(expr, target)?;
             let column = match self.meaning_of(expr) {
                 Some(NameMeaning::Column(_, own)) => Some(own.as_str()),
                 Some(NameMeaning::Parameter(..)) | None => None,
             };
-            let is_constant =
-                value.text.parse::<f64>().is_ok() || value.text.parse::<bool>().is_ok();
             outputs.push(OutputText {
-                key: (!is_constant).then(|| self.key_text(expr, &value)),
+                key: self.key_text(expr, &value),
                 alias: targets.alias(outputs.len(), &name, column),
                 pg_type: self.type_of(expr),
                 value: value.text,
@@ -293,7 +295,7 @@ impl TextPrinter<'_> {
         let output = match key {
             _ if self.type_of(key).is_some() => {
                 let value = self.write(key)?;
-                return Some(self.key_text(key, &value));
+                return self.key_text(key, &value);
             }
             Expr::Identifier(name) => outputs.iter().find(|own| own.name == fold(name))?,
             Expr::Value(literal) => {
@@ -305,14 +307,16 @@ impl TextPrinter<'_> {
         output.key.clone()
     }
 
-    fn key_text(&self, key: &Expr, value: &ExpressionText) -> String {
+    fn key_text(&self, key: &Expr, value: &ExpressionText) -> Option<String> {
+        let is_constant = value.text.parse::<f64>().is_ok() || value.text.parse::<bool>().is_ok();
+        (!is_constant && !matches!(key, Expr::Value(_))).then_some(())?;
         let is_column = matches!(self.meaning_of(key), Some(NameMeaning::Column(..)));
         let is_function =
             matches!(value.shape, ExpressionShape::Call | ExpressionShape::CastByCall);
-        match !is_column && (self.is_pretty || is_function) {
+        Some(match !is_column && (self.is_pretty || is_function) {
             true => format!("({value})"),
             false => value.text.clone(),
-        }
+        })
     }
 }
 

@@ -35,6 +35,9 @@ impl Binder<'_> {
         let elements = elements.iter().map(|element| self.bind(element));
         let elements = elements.collect::<Bound<Vec<_>>>()?;
         let start = first_start(&elements);
+        if elements.iter().any(|own| catalog().element_of(own.pg_type()).is_some()) {
+            return Err(Error::unsupported("an array of several dimensions")).at(start);
+        }
         let (elements, element) = match element_type {
             Some(element) => {
                 let cast = |operand| self.cast(operand, element, CastContext::Explicit);
@@ -47,9 +50,6 @@ impl Binder<'_> {
             }
             None => self.unify(elements, "ARRAY")?,
         };
-        if catalog().element_of(element).is_some() {
-            return Err(Error::unsupported("an array of several dimensions")).at(start);
-        }
         let Some(array_type) = catalog().array_of(element) else {
             let message = format!("could not find array type for data type {}", title(element));
             return Err(Error::of("42704", message)).at(start);
