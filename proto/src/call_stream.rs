@@ -29,6 +29,7 @@ use crate::{
             ProposeReply, ProposeRequest, RaftReply, RaftRequest, ReadBarrierReply,
             ReadBarrierRequest,
         },
+        query::{ExecuteReply, ExecuteRequest},
         storage::{DecideReply, DecideRequest, PrepareReply, PrepareRequest},
     },
 };
@@ -51,6 +52,9 @@ pub const PREPARE: StreamedMethod<PrepareRequest, PrepareReply> =
 /// The outcomes of transactions for a data node.
 pub const DECIDE: StreamedMethod<DecideRequest, DecideReply> =
     StreamedMethod::new("/hypertide.storage.Storage/Decide", ExpectedPeer::Data);
+/// A lookup of rows at a data node.
+pub const LOOK_UP: StreamedMethod<ExecuteRequest, ExecuteReply> =
+    StreamedMethod::new("/hypertide.query.Fragments/LookUp", ExpectedPeer::Data);
 
 /// Metadata key of the status with which a server ends a stream between two calls.
 const UNREAD_KEY: &str = "hypertide-unread";

@@ -23,7 +23,8 @@ use hypertide_proto::predicate::{Test, Value, Zone};
 const RUN_ROWS_MIN: usize = 4;
 
 /// Returns the rows of an array that pass a test, as a mask without nulls.
-pub(crate) fn passing(test: &Test, array: &dyn Array) -> BooleanArray {
+#[must_use]
+pub fn passing(test: &Test, array: &dyn Array) -> BooleanArray {
     let rows = array.len();
     let present = || match array.logical_nulls() {
         Some(nulls) => nulls.inner().clone(),

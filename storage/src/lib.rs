@@ -40,6 +40,7 @@ pub use chunk::{
     part_hash,
 };
 pub use error::Error;
+pub use exact::passing;
 pub use hypertide_proto::schema::OLDER_ROWS_KEY;
 pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};

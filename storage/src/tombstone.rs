@@ -224,6 +224,12 @@ impl Tombstone {
         ScopedPlaces { hashes: self.touched.as_deref(), scope: self.scope }
     }
 
+    /// Returns true if both may reserve the same row or key, with any strength.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.places().overlaps(other.places())
+    }
+
     /// Validates the parts of a decoded tombstone that would otherwise fail only on use.
     fn checked(self) -> Result<Self, Error> {
         if let Some(touched) = &self.touched

@@ -66,7 +66,11 @@ impl Client {
         if block {
             return self.block(&[&sql], held).await;
         }
-        let rows = self.changed(&sql).await?;
+        // The two forms commit in different kinds of groups.
+        let upsert = format!(
+            "INSERT INTO counters VALUES (now(), {counter}, 1) ON CONFLICT (key) DO UPDATE SET value = counters.value + 1"
+        );
+        let rows = self.changed(if counter.is_multiple_of(2) { &sql } else { &upsert }).await?;
         Ok(self.written(rows).await)
     }
 

@@ -28,7 +28,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 41] = [
+const METHODS: [(&str, &[Group]); 42] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -70,6 +70,7 @@ const METHODS: [(&str, &[Group]); 41] = [
     ("/hypertide.storage.Storage/CatchUp", &[Access]),
     ("/hypertide.storage.Storage/Fetch", &[Data]),
     ("/hypertide.query.Fragments/Execute", &[Access]),
+    ("/hypertide.query.Fragments/LookUp", &[Access]),
 ];
 
 /// Decides on the calls that arrive at the internal port of a secured node.

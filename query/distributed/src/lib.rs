@@ -8,6 +8,8 @@
 //!                           v  |
 //!                        failover: another replica continues after a failed node
 //! ```
+//!
+//! A [`lookup`] fetches a few rows of an ordinary table without these operators.
 
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
@@ -16,6 +18,7 @@ mod codec;
 mod explain;
 mod failover;
 mod fragment_stream;
+pub mod lookup;
 mod own_rows;
 mod plan_children;
 mod plan_recorder;

@@ -4,10 +4,13 @@ use std::{sync::Arc, time::Instant};
 
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
 use futures::{Stream, StreamExt, stream};
+use hypertide_meta::catalog::DatabaseId;
 use hypertide_proto::{
     error::{Code, RpcError},
+    ids::TableId,
     wire::query::{ExecuteReply, ExecuteRequest, FragmentMetrics, OwnParts},
 };
+use hypertide_runtime::statistics::NodeStatistics;
 use tonic::{Status, Streaming};
 
 use super::{
@@ -86,14 +89,7 @@ pub(super) async fn send(
             report.bytes += (message.header.len() + message.body.len()) as u64;
             report.elapsed_us = started.elapsed().as_micros() as u64;
             if let Some((metrics, table)) = message.metrics.as_ref().zip(table) {
-                statistics.count_in_table(database, table, |table| {
-                    table.rows_read += metrics.rows;
-                    table.blocks_read += metrics.extents_read;
-                    table.blocks_cached += metrics.extents_cached;
-                });
-                if metrics.temp_files > 0 {
-                    statistics.count_temp_files(database, metrics.temp_files, metrics.temp_bytes);
-                }
+                count_reads(&statistics, database, table, metrics);
             }
             report.node = message.metrics.or(report.node.take());
             place.put(report.clone());
@@ -107,6 +103,23 @@ pub(super) async fn send(
     });
     let rows = FlightRecordBatchStream::new_from_flight_data(data.boxed());
     Ok(rows.map(|batch| batch.map_err(flight_error)).boxed())
+}
+
+/// Adds the work of a data node to the statistics of a table.
+pub(super) fn count_reads(
+    statistics: &NodeStatistics,
+    database: DatabaseId,
+    table: TableId,
+    metrics: &FragmentMetrics,
+) {
+    statistics.count_in_table(database, table, |table| {
+        table.rows_read += metrics.rows;
+        table.blocks_read += metrics.extents_read;
+        table.blocks_cached += metrics.extents_cached;
+    });
+    if metrics.temp_files > 0 {
+        statistics.count_temp_files(database, metrics.temp_files, metrics.temp_bytes);
+    }
 }
 
 /// Sends a plan to a node and opens the response. If the direct connection turns out to be cut, the call is repeated
@@ -130,7 +143,7 @@ async fn open(
     }
 }
 
-fn request(
+pub(super) fn request(
     statement: &StatementContext,
     fragment: &Fragment,
     plan: EncodedFragment,
@@ -179,7 +192,7 @@ fn messages_until(
     })
 }
 
-fn out_of_time() -> RpcError {
+pub(super) fn out_of_time() -> RpcError {
     RpcError::new(Code::DeadlineExceeded, "the data node did not answer in time")
 }
 

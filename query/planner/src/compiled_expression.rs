@@ -93,11 +93,16 @@ impl CompiledExpression {
         )
     }
 
-    fn of_open(open: OpenExpression, ctx: &QueryContext) -> Result<Self, Error> {
+    pub(crate) fn of_open(open: OpenExpression, ctx: &QueryContext) -> Result<Self, Error> {
         let OpenExpression { expr, schema, inputs, may_take_long } = open;
         let expr = ctx.create_physical_expr(expr, &schema)?;
         let expr = prepare_expression(&expr, schema.as_arrow())?.data;
         Ok(Self { expr, inputs, schema: Arc::clone(schema.inner()), may_take_long })
+    }
+
+    /// Returns the type of the values.
+    pub fn data_type(&self) -> Result<DataType, Error> {
+        Ok(self.expr.data_type(&self.schema)?)
     }
 
     /// Returns the parameter that is the whole expression.
@@ -195,7 +200,7 @@ impl CompiledQuery {
             let scanned = Scalar { kind: ScalarKind::Column(column.id), pg_type: column.pg_type };
             let value = computed.iter().find(|(id, _)| *id == column.id).map(|(_, value)| value);
             let Some(output) = compile(value.unwrap_or(&scanned))? else { return Ok(None) };
-            fields.push(column.pg_type.field(&column.name, output.expr.data_type(&output.schema)?));
+            fields.push(column.pg_type.field(&column.name, output.data_type()?));
             outputs.push(output);
         }
         let columns = Arc::new(query.result_schema(fields));
@@ -208,8 +213,7 @@ impl CompiledQuery {
             all.into_iter().map(|open| CompiledExpression::of_open(open, ctx)).collect()
         };
         let (conditions, outputs) = (compile(query.conditions)?, compile(query.outputs)?);
-        let field =
-            |own: &CompiledExpression| Ok(Field::new("", own.expr.data_type(&own.schema)?, true));
+        let field = |own: &CompiledExpression| Ok(Field::new("", own.data_type()?, true));
         let fields: Vec<_> = outputs.iter().map(field).collect::<Result<_, Error>>()?;
         Ok(Self { conditions, outputs, columns: Arc::new(Schema::new(fields)) })
     }

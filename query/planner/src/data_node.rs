@@ -5,6 +5,7 @@
 //! catalog is at least as new as the snapshot: what is still open there can only be committed after the snapshot and is
 //! invisible. A replica that has the last commit of each chunk need not ask.
 
+mod lookup;
 mod preparation;
 mod replies;
 
@@ -25,9 +26,12 @@ use datafusion::{
 };
 use futures::{StreamExt, TryStreamExt};
 use hypertide_distributed::{
-    Binding, OwnRows, PLAN_VERSION, ScanTotals, bind, plan_lines, rpc_error,
+    Binding, OwnRows, PLAN_VERSION, bind,
+    lookup::{LookupRows, encode_reply},
+    plan_lines, rpc_error,
 };
 use hypertide_proto::{
+    call_stream::{LOOK_UP, StreamedService},
     client::{Channels, MESSAGE_BYTES_MAX},
     decision::Decision,
     error::{Code, RpcError},
@@ -113,9 +117,13 @@ impl FragmentService {
     /// Returns the gRPC routes to serve on the node's RPC address.
     #[must_use]
     pub fn routes(&self) -> tonic::service::Routes {
-        let server = FragmentsServer::new(self.clone())
+        let service = Arc::new(self.clone());
+        let server = FragmentsServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let server =
+            StreamedService::new(server)
+                .with_method(LOOK_UP, &service, |service, request| service.look_up(request));
         tonic::service::Routes::new(server)
     }
 }
@@ -143,8 +151,35 @@ impl FragmentRunner {
         request: &ExecuteRequest,
         output: &mut ReplySender,
     ) -> Result<FragmentMetrics, RpcError> {
-        let totals = Arc::new(ScanTotals::default());
-        let binding = Binding {
+        let binding = self.binding_for(request);
+        let plan = self.preparer.prepare(request, &binding.store)?;
+        let (plan, chunks) = bind(&plan, &binding).map_err(|error| rpc_error(&error))?;
+        self.resolve(&chunks, request).await?;
+        let started = Instant::now();
+        let rows = self.send_rows(&plan, output).await?;
+        let plan = if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() };
+        Ok(FragmentMetrics { plan, ..self.measure(&binding, chunks.len() as u64, rows, started) })
+    }
+
+    /// Returns the rows of a lookup.
+    async fn look_up(&self, request: &ExecuteRequest) -> Result<ExecuteReply, RpcError> {
+        let binding = self.binding_for(request);
+        let lookup = self.preparer.lookup(&request.plan)?;
+        let LookupRows { wanted, chunks } = LookupRows::decode(&request.scan_rows)?;
+        let scan = lookup.scan_for(&wanted, chunks)?;
+        let (scan, chunks) = bind(&scan, &binding).map_err(|error| rpc_error(&error))?;
+        self.resolve(&chunks, request).await?;
+        let started = Instant::now();
+        let rows = lookup.collect(scan, &wanted, &self.context).await;
+        let Some(rows) = rows.map_err(|error| rpc_error(&error))? else {
+            return Ok(ExecuteReply::default());
+        };
+        let metrics = self.measure(&binding, chunks.len() as u64, rows.num_rows() as u64, started);
+        Ok(ExecuteReply { metrics: Some(metrics), ..encode_reply(&rows)? })
+    }
+
+    fn binding_for(&self, request: &ExecuteRequest) -> Binding {
+        Binding {
             store: Arc::clone(self.node.store()),
             snapshot: Csn(request.snapshot),
             own: own_rows(request),
@@ -152,20 +187,25 @@ impl FragmentRunner {
                 bloom_filters: request.uses_bloom_filters,
                 filter_cache: request.uses_filter_cache,
             },
-            totals: Arc::clone(&totals),
-        };
-        let plan = self.preparer.prepare(request, &binding.store)?;
-        let (plan, chunks) = bind(&plan, &binding).map_err(|error| rpc_error(&error))?;
-        self.resolve(&chunks, request).await?;
-        let started = Instant::now();
-        let rows = self.send_rows(&plan, output).await?;
-        let (scanned, chunks) = (totals.now(), chunks.len() as u64);
+            totals: Arc::default(),
+        }
+    }
+
+    /// Counts a request that has read `chunks` and returned `rows`, and returns its metrics without a plan.
+    fn measure(
+        &self,
+        binding: &Binding,
+        chunks: u64,
+        rows: u64,
+        started: Instant,
+    ) -> FragmentMetrics {
+        let scanned = binding.totals.now();
         metrics::fragment_done(started.elapsed(), rows, scanned.bytes_read);
-        Ok(FragmentMetrics {
+        FragmentMetrics {
             rows,
             elapsed_us: started.elapsed().as_micros() as u64,
             chunks,
-            chunks_skipped: chunks.saturating_sub(totals.chunks_opened()),
+            chunks_skipped: chunks.saturating_sub(binding.totals.chunks_opened()),
             segments: scanned.segments,
             segments_skipped: scanned.segments_skipped,
             blocks: scanned.blocks,
@@ -176,8 +216,8 @@ impl FragmentRunner {
             extents_cached: scanned.extents_cached,
             temp_files: self.closed.files.swap(0, Ordering::Relaxed),
             temp_bytes: self.closed.bytes.swap(0, Ordering::Relaxed),
-            plan: if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() },
-        })
+            plan: String::new(),
+        }
     }
 
     /// Asks the access node for the outcome of transactions that are pending in these chunks.
@@ -280,6 +320,22 @@ impl Fragments for FragmentService {
             output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
         };
         Ok(Response::new(ReplyStream::start(self.pool.handle(), fragment).await?))
+    }
+
+    async fn look_up(
+        &self,
+        request: Request<ExecuteRequest>,
+    ) -> Result<Response<ExecuteReply>, Status> {
+        let (request, runner) = (request.into_inner(), Arc::clone(&self.runner));
+        runner.check(&request)?;
+        let limit = Duration::from_millis(request.deadline_ms.into());
+        let lookup = async move {
+            let reply = tokio::time::timeout(limit, runner.look_up(&request)).await;
+            reply.unwrap_or_else(|_| Err(out_of_time()))
+        };
+        let reply = self.pool.run(lookup).await;
+        let reply = reply.map_err(|error| RpcError::new(Code::Unavailable, error))?;
+        Ok(Response::new(reply.inspect_err(|_| metrics::fragment_failed())?))
     }
 }
 

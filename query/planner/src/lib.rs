@@ -19,7 +19,9 @@ pub mod query_plan;
 pub mod query_task;
 pub mod retry_stream;
 pub mod reusable_query;
+pub mod row_program;
 pub mod rules;
 pub mod stored_table;
+pub mod table_lookup;
 
 pub use data_node::FragmentService;

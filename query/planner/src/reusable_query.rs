@@ -1,5 +1,5 @@
-//! Queries that run again without being bound and planned: constants, and [filtered scans](super::filtered_scan) whose
-//! parameters are all in the WHERE clause.
+//! Queries that run again without being bound and planned: constants, [row programs](super::row_program), and
+//! [filtered scans](super::filtered_scan) whose parameters are all in the WHERE clause.
 //!
 //! An execution does so little on the access node that it stays on the thread of its session. Waking another thread would
 //! take longer.
@@ -29,42 +29,38 @@ use super::{
     plan_failover::run_with_failover,
     query_plan::{named, result_columns},
     query_task::{self, not_planned},
+    row_program::RowProgram,
 };
 
 /// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
-const PARAMETER_BYTES_MAX: usize = 32 << 10;
+pub(crate) const PARAMETER_BYTES_MAX: usize = 32 << 10;
 
 /// A query that is ready for any values of its parameters.
 #[derive(Debug)]
 pub enum ReusableQuery {
     /// The row of a query that selects only literals, such as `SELECT 1`.
     Constant(RecordBatch),
-    /// A query over one table.
-    Scan(ReusableScan),
+    /// A query over tables, in at least one of two forms. The scan runs if the program finds too many rows.
+    Tables(Option<Box<RowProgram>>, Option<ReusableScan>),
 }
 
 impl ReusableQuery {
     /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
     pub fn new(query: &BoundQuery, example: &Environment, ctx: &QueryContext) -> Option<Self> {
-        let QueryTemplate { shape, conditions } = QueryTemplate::of(query, example.style)?;
-        let columns = result_columns(query, &shape);
-        if let Some(values) = literal_row(&shape) {
+        let template = QueryTemplate::of(query, example.style);
+        if let Some(QueryTemplate { shape, .. }) = &template
+            && let Some(values) = literal_row(shape)
+        {
             let arrays = values.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?;
             let one = RecordBatchOptions::new().with_row_count(Some(1));
-            return RecordBatch::try_new_with_options(columns, arrays, &one)
+            return RecordBatch::try_new_with_options(result_columns(query, shape), arrays, &one)
                 .ok()
                 .map(Self::Constant);
         }
-        let shape = ScanShape::of_unfiltered(shape)?;
-        if let Some(conditions) = &conditions {
-            let exprs = conditions.lower(example).ok()?;
-            // No scan tests a comparison with NULL, but other executions may have values.
-            let has_null = example.parameters.iter().any(ScalarValue::is_null);
-            let parts = exprs.iter().flat_map(split_conjunction);
-            (has_null || divide_conditions(&shape.table, parts).is_some()).then_some(())?;
-        }
-        let plans = ctx.plan_cache()?.plans_of(&shape)?;
-        Some(Self::Scan(ReusableScan { conditions, plans, columns }))
+        let program = RowProgram::new(query, &query.parameters, example.style, ctx);
+        let program = program.filter(|own| own.has_lookups).map(Box::new);
+        let scan = template.and_then(|template| ReusableScan::new(query, template, example, ctx));
+        (program.is_some() || scan.is_some()).then_some(Self::Tables(program, scan))
     }
 }
 
@@ -78,6 +74,25 @@ pub struct ReusableScan {
 }
 
 impl ReusableScan {
+    fn new(
+        query: &BoundQuery,
+        QueryTemplate { shape, conditions }: QueryTemplate,
+        example: &Environment,
+        ctx: &QueryContext,
+    ) -> Option<Self> {
+        let columns = result_columns(query, &shape);
+        let shape = ScanShape::of_unfiltered(shape)?;
+        if let Some(conditions) = &conditions {
+            let exprs = conditions.lower(example).ok()?;
+            // No scan tests a comparison with NULL, but other executions may have values.
+            let has_null = example.parameters.iter().any(ScalarValue::is_null);
+            let parts = exprs.iter().flat_map(split_conjunction);
+            (has_null || divide_conditions(&shape.table, parts).is_some()).then_some(())?;
+        }
+        let plans = ctx.plan_cache()?.plans_of(&shape)?;
+        Some(Self { conditions, plans, columns })
+    }
+
     /// Plans the conditions for one execution; `None` if that fails or may take long. Planning the query then reports the error.
     pub fn lower_conditions(&self, environment: &Environment) -> Option<Vec<Expr>> {
         if ScalarValue::size_of_vec(&environment.parameters) > PARAMETER_BYTES_MAX {
@@ -133,9 +148,11 @@ async fn start_scan(
     query_task::execute_physical(ctx, plan).await
 }
 
-/// Returns a stream of one batch.
+/// Returns a stream of one batch, or of none if it is empty.
 pub fn single_batch(batch: RecordBatch) -> SendableRecordBatchStream {
-    Box::pin(RecordBatchStreamAdapter::new(batch.schema(), futures::stream::iter([Ok(batch)])))
+    let schema = batch.schema();
+    let batches = (batch.num_rows() > 0).then_some(Ok(batch));
+    Box::pin(RecordBatchStreamAdapter::new(schema, futures::stream::iter(batches)))
 }
 
 /// Returns the values of a plan that only selects literals.

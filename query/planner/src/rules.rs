@@ -48,7 +48,9 @@ pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{
-    aggregate::aggregate_in_one_step, expression_lookups::look_up_expressions,
+    aggregate::aggregate_in_one_step,
+    expression_lookups::{look_up_expressions, lookup_of},
+    scan_hints::gives_order,
     text_filters::filter_texts_in_scans,
 };
 pub use single_rows::copy_row;

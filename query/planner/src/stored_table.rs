@@ -104,6 +104,34 @@ impl StoredTable {
         is_chosen: &dyn Fn(ChunkId) -> bool,
     ) -> Result<ScanRows> {
         let catalog = &statement.snapshot.image.catalog;
+        let (chunks, total) = self.chunks_among(filters, statement, is_chosen)?;
+        let predicate = prune::predicate(&self.table, filters);
+        let indexes = match statement.uses_indexes {
+            true => ScanIndex::all_of(&statement.snapshot.defining().catalog, &self.table),
+            false => Vec::new(),
+        };
+        let rows = chunks.iter().map(|chunk| chunk.rows).sum();
+        let found =
+            indexes.iter().filter_map(|own| own.estimate_rows(&self.table, &predicate, rows));
+        let plan = ScanPlan {
+            fragments: self.route(&chunks, statement)?,
+            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
+            excluded: total - chunks.len(),
+            rows: found.fold(rows, u64::min),
+            pushdown: statement.pushdown,
+            summaries: statement.summaries,
+        };
+        Ok(ScanRows { predicate, indexes, plan: Arc::new(plan) })
+    }
+
+    /// Notes a read of the table, and returns the chosen chunks that the filters leave, with the number of all chunks.
+    pub(super) fn chunks_among(
+        &self,
+        filters: &[Expr],
+        statement: &StatementContext,
+        is_chosen: &dyn Fn(ChunkId) -> bool,
+    ) -> Result<(Vec<ScanChunk>, usize)> {
+        let catalog = &statement.snapshot.image.catalog;
         if statement
             .snapshot
             .defining()
@@ -134,23 +162,7 @@ impl StoredTable {
         let kept = within.chain(dropped).filter(|chunk| is_needed(chunk));
         let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
         chunks.sort_by_key(|chunk| chunk.id);
-        let predicate = prune::predicate(&self.table, filters);
-        let indexes = match statement.uses_indexes {
-            true => ScanIndex::all_of(&statement.snapshot.defining().catalog, &self.table),
-            false => Vec::new(),
-        };
-        let rows = chunks.iter().map(|chunk| chunk.rows).sum();
-        let found =
-            indexes.iter().filter_map(|own| own.estimate_rows(&self.table, &predicate, rows));
-        let plan = ScanPlan {
-            fragments: self.route(&chunks, statement)?,
-            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
-            excluded: total - chunks.len(),
-            rows: found.fold(rows, u64::min),
-            pushdown: statement.pushdown,
-            summaries: statement.summaries,
-        };
-        Ok(ScanRows { predicate, indexes, plan: Arc::new(plan) })
+        Ok((chunks, total))
     }
 
     /// Returns true if another transaction has created and filled the table after the snapshot, to which it looks empty.
@@ -164,7 +176,11 @@ impl StoredTable {
     }
 
     /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
-    fn route(&self, chunks: &[ScanChunk], statement: &StatementContext) -> Result<Vec<Fragment>> {
+    pub(super) fn route(
+        &self,
+        chunks: &[ScanChunk],
+        statement: &StatementContext,
+    ) -> Result<Vec<Fragment>> {
         let catalog = &statement.snapshot.image.catalog;
         let failed = statement.attempt.avoided_nodes();
         let mut avoided = &statement.suspects.now() | failed;

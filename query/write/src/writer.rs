@@ -8,6 +8,7 @@
 //!
 //! A statement that loses a conflict waits for the holder ([`reserve`]) and is undone alone ([`undo`]).
 //! Small appends wait in a buffer ([`append_buffer`]), and may commit with those of other transactions ([`append_group`]).
+//! So may a statement that changes a few rows by their keys ([`postponed`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -35,6 +36,7 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
+use postponed::PostponedWrite;
 use reserve::RowConflict;
 pub use reserve::{LostAttempts, WriteAttempts};
 use share::{LoggedPart, PartKind, Share};
@@ -67,6 +69,7 @@ mod lost_replicas;
 mod note_keys;
 mod one_round;
 mod part_locks;
+mod postponed;
 mod read_back;
 mod replicate;
 mod reserve;

@@ -114,13 +114,7 @@ pub(super) async fn fill_table(
     table.columns.columns.iter_mut().for_each(|column| column.domain = None);
     let insertion =
         Insertion { columns: (0..query.output.len()).collect(), rows: Some(query), conflict: None };
-    let change = TableChange {
-        frame,
-        table: Arc::new(table),
-        values,
-        deadline: frame.deadline,
-        is_changed_already: false,
-    };
+    let change = TableChange::new(frame, Arc::new(table), values);
     let reads = session.block.reads().map(|reads| (reads.read_count(), reads));
     let mut writer = session.take_writer()?;
     let inserted = insert::insert(&change, &mut writer, &insertion, (None, false), None).await?;

@@ -19,6 +19,7 @@ mod function_calls;
 mod in_group;
 mod newer_rows;
 mod parent_keys;
+pub(crate) mod part_programs;
 mod referential_actions;
 pub(crate) mod row_by_row;
 mod row_locks;
@@ -37,7 +38,7 @@ use hypertide_planner::query_plan::QueryPlan;
 use hypertide_runtime::{Error, TransactionStatus, access::ChangeRights};
 use hypertide_sql::{
     binder::{
-        statement::{Action, BoundChange, Part},
+        statement::{Action, BoundChange, BoundStatement, Part},
         tree::BoundQuery,
     },
     parser::{
@@ -47,7 +48,8 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_system_catalog::search_path::SearchPath;
-use hypertide_write::kept_rows::KeptRows;
+use hypertide_write::{kept_rows::KeptRows, writer::Writer};
+use part_programs::compile_parts;
 use running_statement::{PartResult, RunningStatement};
 use sqlparser::ast::Statement as Ast;
 use unplanned::UnplannedInsert;
@@ -57,8 +59,11 @@ use crate::{
     Prepared, Reply, Session,
     dml::update_delete::group_commit,
     session::{
-        Frame, plan_query,
+        Frame,
+        frame::CatalogUse,
+        plan_query,
         resolve_table::{find_named, for_writers},
+        statement_cache::changes::{CompiledChange, PartPrograms},
         transaction_block::LentWriter,
         write_id::IdentifiedWrites,
         write_needs::WriteNeeds,
@@ -77,6 +82,8 @@ pub(crate) struct TableChange<'a> {
     pub(crate) deadline: Instant,
     /// True if an earlier part of the statement changed rows of the table. This part does not see that.
     pub(crate) is_changed_already: bool,
+    /// `None` unless the statement is compiled.
+    pub(crate) programs: Option<&'a PartPrograms>,
 }
 
 /// Rows that a part of a statement changed.
@@ -87,7 +94,23 @@ pub(crate) struct ChangedRows {
     pub(crate) rows: KeptRows,
 }
 
-impl TableChange<'_> {
+impl<'a> TableChange<'a> {
+    /// Creates the only part of a statement that is not compiled.
+    pub(crate) const fn new(
+        frame: &'a Frame,
+        table: Arc<Table>,
+        values: &'a [ScalarValue],
+    ) -> Self {
+        Self {
+            frame,
+            table,
+            values,
+            deadline: frame.deadline,
+            is_changed_already: false,
+            programs: None,
+        }
+    }
+
     /// Plans a query of the change.
     pub(crate) async fn plan(&self, query: BoundQuery) -> Result<Arc<QueryPlan>, Error> {
         plan_query::plan_bound(self.frame, query, self.values).await
@@ -175,11 +198,10 @@ async fn run_attempts(
     let mut alone = None;
     if is_transaction
         && !session.locks.has_claim()
-        && explained::find_recorder(session, prepared).is_none()
         && matches!(ast, Ast::Update(_) | Ast::Delete(_))
         && table.is_some_and(|table| group_commit::takes_table(&table))
         && let Some(rows) =
-            Box::pin(in_group::run(session, &prepared.statement, values, &mut alone)).await?
+            Box::pin(in_group::run(session, ast, prepared, values, &mut alone)).await?
     {
         return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
     }
@@ -268,29 +290,21 @@ async fn run_planned(
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
     let frame = explained::record_attempt(session, prepared, frame);
-    let mut bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
-    let _abandon_calls = frame.link.abandoned.drop_guard_ref();
-    let mut copies = CopiedTables::watch(&frame);
-    let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
-    for part in parts {
-        if let Part::Change(change) = part {
-            check_rights(&frame, change)?;
-            check_migration(session, &frame, change)?;
-            if let Some(writes) = &mut identified {
-                writes.add_target(
-                    &frame.snapshot.image.catalog,
-                    &change.table.schema,
-                    &change.table.name,
-                );
-            }
-            copies.add_target(change)?;
-        } else if let Part::Lock(query) = part
-            && row_locks::lock_tables(&session.locks, &frame, query).await?
-            && !session.repeats_reads()
-        {
-            return Err(writer.run_again());
+    // A list of values is no part of the bound statement.
+    let cached = match literals_of(ast) {
+        Some(_) => None,
+        None => session.borrow_change(&frame, prepared, ast, compile_parts).await,
+    };
+    let (mut compiled, loan) = match cached {
+        Some((compiled, loan)) => (compiled, Some(loan)),
+        None => {
+            let bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
+            (CompiledChange { bound, programs: Vec::new() }, None)
         }
-    }
+    };
+    let _abandon_calls = frame.link.abandoned.drop_guard_ref();
+    let copies =
+        begin_parts(session, &frame, &compiled.bound, &mut writer, identified.as_mut()).await?;
     if let Some(writes) = &mut identified
         && writes.detect_repetition(&frame.snapshot.image.catalog)
     {
@@ -303,29 +317,74 @@ async fn run_planned(
         let count = session.end_write(writer, count, identified).await?;
         return Ok(Reply::Done(format!("{command} {count}")));
     }
+    writer.statement.may_postpone =
+        identified.is_none() && writes_once(session, &frame, &compiled.bound);
     let mut triggers = StatementTriggers::default();
     let mut statement = RunningStatement {
         triggers: &mut triggers,
         frame: &frame,
-        values,
+        values: loan.as_ref().and_then(|loan| loan.literals.as_deref()).unwrap_or(values),
         deadline,
         literals: literals_of(ast),
         written: BTreeSet::new(),
+        programs: None,
     };
-    for step in &mut bound.steps {
-        let done = statement.run(session, &mut writer, &mut step.part).await?;
-        if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
-            if rows.count() > 1 {
-                row_by_row::warn_of_finished_step(&frame, &mut step.part, &mut bound.body)?;
+    let CompiledChange { bound, programs } = &mut compiled;
+    let result = statement.run_parts(session, &mut writer, bound, programs).await?;
+    copies.note();
+    let acted = run_actions(session, &mut writer, std::mem::take(statement.triggers)).await;
+    acted.inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
+    result.check_columns(prepared)?;
+    let written = writer.end_postponed(deadline).await;
+    written.inspect_err(|_| statement.end_attempt(&mut writer, &bound.body, false))?;
+    if let Some(loan) = &loan {
+        loan.give_back(compiled);
+    }
+    finish(session, prepared, writer, result, identified).await
+}
+
+/// Checks the rights for the parts of a statement, takes the table locks of its locking clauses, and notes its targets.
+async fn begin_parts<'a>(
+    session: &Session,
+    frame: &'a Frame,
+    bound: &BoundStatement,
+    writer: &mut Writer,
+    mut identified: Option<&mut IdentifiedWrites>,
+) -> Result<CopiedTables<'a>, Error> {
+    let mut copies = CopiedTables::watch(frame);
+    for part in bound.parts() {
+        if let Part::Change(change) = part {
+            check_rights(frame, change)?;
+            check_migration(session, frame, change)?;
+            if let Some(writes) = &mut identified {
+                writes.add_target(
+                    &frame.snapshot.image.catalog,
+                    &change.table.schema,
+                    &change.table.name,
+                );
             }
-            rows.fill_table(table)?;
+            copies.add_target(change)?;
+        } else if let Part::Lock(query) = part
+            && row_locks::lock_tables(&session.locks, frame, query).await?
+            && !session.repeats_reads()
+        {
+            return Err(writer.run_again());
         }
     }
-    let result = statement.run(session, &mut writer, &mut bound.body).await?;
-    copies.note();
-    let acted = run_actions(session, &mut writer, triggers).await;
-    acted.inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
-    finish(session, prepared, writer, result, identified).await
+    Ok(copies)
+}
+
+/// Returns true for an UPDATE, DELETE or MERGE that is a transaction of its own, and whose other work cannot see its write.
+fn writes_once(session: &Session, frame: &Frame, bound: &BoundStatement) -> bool {
+    is_whole_transaction(session)
+        && bound.steps.is_empty()
+        && matches!(&bound.body, Part::Change(change) if !matches!(change.action, Action::Insert(_)))
+        && frame.catalog_use() <= CatalogUse::Definitions
+        && frame.ctx.statement().recorder.is_none()
+}
+
+fn is_whole_transaction(session: &Session) -> bool {
+    session.status() == TransactionStatus::Idle && session.routines.scope.is_none()
 }
 
 /// Runs the referential actions and the AFTER triggers of a statement.
@@ -352,10 +411,6 @@ async fn finish(
     identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
-    // Before the commit, because drivers answer this error by running the statement again.
-    if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
-        prepared.check_result(schema)?;
-    }
     let count = session.end_write(writer, count, identified).await?;
     Ok(match returned {
         None => Reply::Done(format!("{command} {count}")),

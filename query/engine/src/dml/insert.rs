@@ -63,8 +63,11 @@ pub(crate) async fn insert(
                 .await?;
         }
         Some(query) => {
-            let plan = change.plan(query.clone()).await?;
-            let stream = plan.execute_for_insert(&frame.ctx).await?;
+            let program = change.programs.and_then(|own| own.source.as_ref());
+            let stream = match frame.run_program(program, change.values).await {
+                Some(rows) => rows,
+                None => change.plan(query.clone()).await?.execute_for_insert(&frame.ctx).await?,
+            };
             let mut stream = join_small_batches(stream.map_err(Error::from).boxed());
             if let Some(firing) = &firing {
                 stream = Box::pin(firing.read_ahead(stream)).await?;

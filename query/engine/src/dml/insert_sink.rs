@@ -233,8 +233,7 @@ pub(crate) async fn put_loaded(
     let mut frame = frame.clone();
     loop {
         let table = Arc::clone(table);
-        let change =
-            TableChange { frame: &frame, table, values: &[], deadline, is_changed_already: false };
+        let change = TableChange { deadline, ..TableChange::new(&frame, table, &[]) };
         let mut sink = InsertSink::new(&change, writer, policy.as_ref(), false);
         let written = Box::pin(sink.write_ruled(rows.clone(), None)).await;
         drop(sink);

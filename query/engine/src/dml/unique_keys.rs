@@ -49,7 +49,8 @@ use hypertide_storage::Tombstone;
 use hypertide_write::{deliver::contended, row_checks::check_rows, writer::Writer};
 use key_holders::{await_key_holders, find_visible};
 pub(crate) use key_search::warn_of_changed_keys;
-use table_keys::{TableKeys, Values, identifying_positions};
+pub(crate) use table_keys::TableKeys;
+use table_keys::{Values, identifying_positions};
 use upsert_triggers::note_in_order;
 
 use super::{
@@ -244,7 +245,9 @@ impl Keyed<'_> {
         let new_keys = if keeps_keys { &inserted } else { &written };
         let frame = newest.as_deref().unwrap_or(self.frame);
         tombstones.extend(free_places(frame, self.table, writer, (new_keys, deadline)).await?);
-        writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
+        writer
+            .replace_last(self.table, tombstones, std::slice::from_ref(&written), deadline)
+            .await?;
         Ok(written)
     }
 

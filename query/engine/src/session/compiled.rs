@@ -17,8 +17,10 @@ pub(crate) mod trigger_value;
 
 use std::sync::Arc;
 
-use datafusion::common::ScalarValue;
-use hypertide_planner::compiled_expression::ExecutionValues;
+use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
+use hypertide_planner::{
+    compiled_expression::ExecutionValues, reusable_query::single_batch, row_program::RowProgram,
+};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, generation_cache::GenerationCache};
 use hypertide_sql::parser::value_list::TemplateText;
@@ -26,7 +28,7 @@ use hypertide_sql::parser::value_list::TemplateText;
 pub(crate) use self::{
     cell_values::EvaluatedCells,
     compiled_insert::CompiledInsert,
-    key_programs::{KeyProgram, KeyPrograms},
+    key_programs::{KeyLookups, KeyProgram, KeyPrograms},
     listed_insert::ListedInsert,
     table_rules::RuleKind,
 };
@@ -43,6 +45,8 @@ pub struct CompiledWrites {
     rules: GenerationCache<(TableId, RuleKind, String), Arc<CompiledRules>>,
     /// Keys by their table and the text of a style.
     keys: GenerationCache<(TableId, String), Arc<KeyPrograms>>,
+    /// The lookups by these keys, likewise.
+    pub(crate) lookups: GenerationCache<(TableId, String), Arc<KeyLookups>>,
 }
 
 impl Session {
@@ -66,6 +70,15 @@ impl Frame {
             statement_start: self.statement.began.timestamp_micros(),
             queries: &self.engine.queries,
         }
+    }
+
+    /// Returns the rows of a query by its program; `None` if it has none, or needs a plan in this execution.
+    pub(crate) async fn run_program(
+        &self,
+        program: Option<&RowProgram>,
+        parameters: &[ScalarValue],
+    ) -> Option<SendableRecordBatchStream> {
+        program?.run(&self.execution(parameters), &self.ctx).await.map(single_batch)
     }
 }
 

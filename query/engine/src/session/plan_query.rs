@@ -123,10 +123,11 @@ async fn bind_query(
 /// reports that error, unless it finds a newer catalog. Fails if the query is too large to bind.
 pub(super) async fn bind_timeless(
     frame: &Frame,
-    query: &Query,
+    ast: &Ast,
     parameters: Vec<Option<PgType>>,
 ) -> Result<Option<BoundQuery>, Error> {
-    query_task::charge_plans(&frame.ctx, &Ast::Query(Box::new(query.clone())))?;
+    query_task::charge_plans(&frame.ctx, ast)?;
+    let Ast::Query(query) = ast else { return Ok(None) };
     let binding = bind(frame, query.clone(), parameters, |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_query(query)?;

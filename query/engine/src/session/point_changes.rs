@@ -7,7 +7,7 @@ use std::{
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::compiled_expression::CompiledQuery;
+use hypertide_planner::compiled_expression::{CompiledExpression, CompiledQuery};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_write::commit_guard::CommitGuard;
@@ -32,8 +32,18 @@ pub(crate) struct PointPlan {
     pub(crate) table: Arc<Table>,
     /// Values of the primary key.
     pub(crate) key: Vec<ScalarValue>,
+    /// Values of the statement's parameters.
+    pub(crate) values: Vec<ScalarValue>,
+    pub(crate) program: Arc<PointProgram>,
+}
+
+/// The part of such a statement that is the same in each execution.
+#[derive(Debug)]
+pub(crate) struct PointProgram {
+    /// One for each column of the primary key.
+    pub(crate) key: Vec<CompiledExpression>,
     /// Tests the condition, and computes the old columns followed by the new values.
-    pub(crate) program: CompiledQuery,
+    pub(crate) query: CompiledQuery,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
 }

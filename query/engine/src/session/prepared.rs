@@ -31,6 +31,8 @@ pub struct Prepared {
     pub plans: Option<Arc<PlanCounts>>,
     /// The conditions under which the literals of a statement with a name were first read.
     pub literals: Option<Arc<PreparedLiterals>>,
+    /// True if `statement` has parts that `sql` does not determine, so that no cache may keep it by its text.
+    pub is_rewritten: bool,
     /// True once [`Session::warn_of_new_modifier`] has warned.
     pub has_warned_of_modifier: Arc<AtomicBool>,
     /// Accounts for the memory of the parsed statement.

@@ -1,12 +1,13 @@
-//! Statement cache: [reusable queries](ReusableQuery) by their text, shared by all sessions of an access node.
+//! Statement cache: [reusable queries](ReusableQuery) and [compiled changes](changes) by their text, shared by all sessions of an access node.
 //!
 //! - The key has all that the binder takes from a session. An entry is used only while the definitions of the catalog, which
 //!   include roles and rights, are those that it was bound with.
 //! - Queries that hold values of a session or of the clock, or rows of system tables, are not cached.
-//! - A text is prepared at its second execution, since many texts run only once.
-//! - Texts without parameters that differ only in the [literals of WHERE](FilterLiterals) share an entry. The cache reports no
+//! - A query is prepared at its second execution, since many texts run only once.
+//! - Texts without parameters that differ only in the [literals of WHERE and SET](FilterLiterals) share an entry. The cache reports no
 //!   error for a literal: the query is then planned from its own syntax tree.
 
+pub(crate) mod changes;
 pub(super) mod named;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -22,11 +23,12 @@ use hypertide_runtime::{Error, generation_cache::GenerationCache};
 use hypertide_sql::{
     binder::tree::BoundQuery,
     functions::io::read_constant,
-    parser::{FilterLiterals, Statement},
+    parser::{FilterLiterals, Statement, role::is_cut_off},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
-use sqlparser::ast::{Query, Statement as Ast};
+use sqlparser::ast::Statement as Ast;
 
+use self::changes::ChangePool;
 use super::{
     bound_caggs::{USE_CAGGS, use_caggs},
     frame::{CatalogUse, Frame, PLAN_CACHE, PUSHDOWN},
@@ -44,7 +46,7 @@ pub(crate) type StatementCache = GenerationCache<StatementKey, Option<Arc<Cached
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StatementKey {
     text: String,
-    /// True if marks stand for the literals of WHERE.
+    /// True if marks stand for the literals of WHERE and SET.
     is_masked: bool,
     /// Declared types of the parameters, or of these literals.
     parameters: Vec<Option<PgType>>,
@@ -65,6 +67,8 @@ pub struct CachedStatement {
     pub(crate) parameters: Vec<PgType>,
     /// `None` if each execution must be planned.
     pub(crate) query: Option<ReusableQuery>,
+    /// The same for a statement that changes or locks rows.
+    changes: Option<ChangePool>,
 }
 
 impl CachedStatement {
@@ -98,12 +102,11 @@ impl Session {
         ast: &Ast,
         parameters: Vec<Option<PgType>>,
     ) -> Option<StatementHit> {
-        let Ast::Query(query) = ast else { return None };
         let key = self.statement_key(sql, parameters)?;
         if let Some(entry) = self.reusable_entry(&key) {
             return Some(StatementHit { entry, literals: None });
         }
-        let literals = key.literals_of(query)?;
+        let literals = key.literals_of(ast)?;
         let entry = self.reusable_entry(&key.without_literals(&literals))?;
         let values = self.read_literals(&literals, &entry.parameters)?;
         Some(StatementHit { entry, literals: Some(values) })
@@ -132,7 +135,7 @@ impl Session {
     pub(crate) async fn admit_statement(
         &mut self,
         prepared: &Prepared,
-        query: &Query,
+        query: &Ast,
         values: &[ScalarValue],
     ) -> Result<(), Error> {
         let Some(key) = self.statement_key(&prepared.sql, declared(&prepared.parameters)) else {
@@ -175,7 +178,7 @@ impl Session {
         let setting = |name| self.settings.get(name).map(str::to_owned);
         let path_bytes = self.settings.get("search_path").map_or(0, str::len);
         let is_cacheable = sql.len() + path_bytes <= KEY_BYTES_MAX
-            && !mentions_password(sql)
+            && !is_cut_off(sql)
             && self.settings.on(PLAN_CACHE)
             && self.settings.on(PUSHDOWN)
             && !self.repeats_reads()
@@ -208,7 +211,7 @@ impl Session {
 
     async fn prepare_for_parameters(
         &mut self,
-        query: &Query,
+        query: &Ast,
         values: &[ScalarValue],
     ) -> Result<CachedStatement, Error> {
         let snapshot = self.near_snapshot();
@@ -220,7 +223,7 @@ impl Session {
     /// Prepares a query for all values of its literals; `None` if one of them is invalid in this execution.
     async fn prepare_for_literals(
         &mut self,
-        query: &Query,
+        query: &Ast,
         literals: &FilterLiterals,
     ) -> Result<Option<CachedStatement>, Error> {
         let snapshot = self.near_snapshot();
@@ -237,7 +240,7 @@ impl Session {
 }
 
 impl StatementKey {
-    fn literals_of(&self, query: &Query) -> Option<FilterLiterals> {
+    fn literals_of(&self, query: &Ast) -> Option<FilterLiterals> {
         self.parameters.is_empty().then(|| FilterLiterals::of(query, &self.text))?
     }
 
@@ -257,7 +260,12 @@ async fn prepare_entry(
     let uses_catalog = bound.is_none() || frame.catalog_use() != CatalogUse::None;
     let definitions = uses_catalog.then(|| frame.snapshot.image.catalog.only_definitions());
     let Some(mut bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions) else {
-        return Ok(CachedStatement { definitions, parameters: Vec::new(), query: None });
+        return Ok(CachedStatement {
+            definitions,
+            parameters: Vec::new(),
+            query: None,
+            changes: None,
+        });
     };
     let parameters = bound.parameters.clone();
     let example = lowering_environment(frame, values);
@@ -271,7 +279,7 @@ async fn prepare_entry(
     // A constant takes no read barrier, so it must not come from a view.
     let query =
         query.filter(|query| !(uses_catalog && matches!(query, ReusableQuery::Constant(_))));
-    Ok(CachedStatement { definitions, parameters, query })
+    Ok(CachedStatement { definitions, parameters, query, changes: None })
 }
 
 /// Returns true if planning needs the literals that became parameters: they may name objects, or decide whether a continuous
@@ -281,16 +289,13 @@ fn depends_on_literals(frame: &Frame, query: &BoundQuery) -> bool {
     if frame.facts.settings.on(USE_CAGGS) {
         add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut aggregated);
     }
-    let is_oid = |pg_type: &PgType| catalog().arrow_type(*pg_type) == DataType::UInt32;
     !aggregated.is_empty() || query.parameters.iter().any(is_oid)
+}
+
+fn is_oid(pg_type: &PgType) -> bool {
+    catalog().arrow_type(*pg_type) == DataType::UInt32
 }
 
 fn declared(types: &[PgType]) -> Vec<Option<PgType>> {
     types.iter().copied().map(Some).collect()
-}
-
-/// Returns true for a text that PREPARE may have cut off to hide a password. Different queries then have the same text.
-pub(crate) fn mentions_password(text: &str) -> bool {
-    const WORD: &[u8] = b"password";
-    text.as_bytes().windows(WORD.len()).any(|place| place.eq_ignore_ascii_case(WORD))
 }

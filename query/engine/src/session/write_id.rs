@@ -175,7 +175,9 @@ impl Session {
         let tag = identified
             .as_ref()
             .map(|writes| writes.tag(self.engine.catalog.image().catalog.cluster_version()));
+        let in_group = writer.as_ref().and_then(|writer| writer.statement.committed_at);
         let earlier = identified.as_ref().and_then(IdentifiedWrites::earlier_outcome);
+        let earlier = earlier.or(in_group.map(|index| Ok(Committed::Now(index))));
         let committed = match (earlier, writer) {
             (Some(outcome), _) => outcome?,
             (None, Some(mut writer)) => {

@@ -118,6 +118,7 @@ impl Session {
             parameter_domains: Vec::new(),
             plans: None,
             literals: None,
+            is_rewritten: false,
             has_warned_of_modifier: Arc::default(),
             _memory: Arc::new(memory),
         })
@@ -187,6 +188,7 @@ impl Session {
             parameter_domains: Vec::new(),
             plans: None,
             literals: None,
+            is_rewritten: false,
             has_warned_of_modifier: Arc::default(),
             _memory: memory,
         })

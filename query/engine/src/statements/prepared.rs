@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_runtime::Error;
+use hypertide_sql::parser::role::is_cut_off;
 use hypertide_sql::{
     parser::{ParsedSize, PrepareStatement, Statement, fold, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
@@ -14,10 +15,7 @@ use sqlparser::ast::{DataType as SqlType, Expr, ObjectName, Value};
 use super::{describe, run};
 use crate::{
     Prepared, Reply, Session,
-    session::{
-        plan_query, plan_query::prepared_literals::PreparedLiterals,
-        statement_cache::mentions_password,
-    },
+    session::{plan_query, plan_query::prepared_literals::PreparedLiterals},
 };
 
 /// Greatest length of a chain of prepared EXECUTE statements. By the protocol, a client can also prepare a cycle.
@@ -60,10 +58,11 @@ pub(crate) async fn prepare(
         parameter_domains,
         plans: None,
         literals: None,
+        is_rewritten: false,
         has_warned_of_modifier: Arc::default(),
         _memory: memory,
     };
-    if !mentions_password(text) {
+    if !is_cut_off(text) {
         prepared.listed = session.list_described(&prepared, true);
     }
     session.keep_prepared(name, prepared, true);

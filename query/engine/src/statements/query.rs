@@ -151,9 +151,7 @@ async fn run_plain(
         let plan = plan_query(&frame, query, &values).await?;
         return Ok(reply(prepared, start_query(session, &frame, &plan).await?));
     }
-    if let Ast::Query(query) = query {
-        session.admit_statement(prepared, query, &values).await?;
-    }
+    session.admit_statement(prepared, query, &values).await?;
     let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
     if frame.link.has_calls() {
         return Ok(reply(

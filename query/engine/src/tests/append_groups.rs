@@ -1,4 +1,4 @@
-//! Buffered and grouped appends have the effects and answers that they would have one after the other.
+//! Buffered and grouped appends, and grouped writes by key, have the effects and answers that they would have one after the other.
 
 use futures::future::join_all;
 use hypertide_write::{
@@ -110,6 +110,48 @@ fn statements_and_blocks_share_parts_and_a_record_but_no_error() {
     assert_eq!(answers, ["INSERT 0 1", "rows", "COMMIT", "23502"]);
     assert_eq!(indexes[..3], [indexes[0]; 3]);
     assert_eq!(numbers(&cluster), "1 2 3 12 13");
+}
+
+fn cluster_with_keys() -> Cluster {
+    let cluster = Cluster::start(2);
+    let script = "CREATE TABLE h (n int PRIMARY KEY, note text UNIQUE); INSERT INTO h VALUES (1, 'a'), (2, 'b'), (3, 'c')";
+    run(&cluster, &mut cluster.session(), script);
+    cluster
+}
+
+#[test]
+fn writes_of_different_keys_share_a_record_and_competitors_follow_them() {
+    let cluster = cluster_with_keys();
+    let scripts = [
+        "INSERT INTO h VALUES (4, 'd') RETURNING n",
+        "INSERT INTO h VALUES (1, 'x') ON CONFLICT (n) DO UPDATE SET n = 10",
+        "DELETE FROM h WHERE note = 'b'",
+        "UPDATE h SET n = n + 30 WHERE note = 'c'",
+        "INSERT INTO h VALUES (4, 'y')",
+        "INSERT INTO h VALUES (5, 'd') ON CONFLICT DO NOTHING",
+        "UPDATE h SET n = n + 300 WHERE note = 'c'",
+    ];
+    let group = WaitingGroup::of(&cluster, &scripts);
+    assert_eq!(group.members.len(), scripts.len());
+    assert_eq!(numbers(&cluster), "1 2 3");
+    let (answers, indexes) = group.commit(&cluster);
+    assert_eq!(
+        answers,
+        ["rows", "INSERT 0 1", "DELETE 1", "UPDATE 1", "23505", "INSERT 0 0", "UPDATE 1"]
+    );
+    assert_eq!(indexes[..4], [indexes[0]; 4]);
+    assert_eq!(numbers(&cluster), "4 10 333");
+}
+
+#[test]
+fn a_conflict_or_a_cancellation_concerns_only_its_own_write_by_key() {
+    let cluster = cluster_with_keys();
+    let scripts = [4, 5, 6].map(|n| format!("INSERT INTO h VALUES ({n})"));
+    let group = WaitingGroup::of(&cluster, &scripts.each_ref().map(String::as_str));
+    run(&cluster, &mut cluster.session(), "BEGIN; INSERT INTO h VALUES (4); COMMIT");
+    assert!(group.members[1].guard.cancel());
+    assert_eq!(group.commit(&cluster).0, ["23505", "57014", "INSERT 0 1"]);
+    assert_eq!(numbers(&cluster), "1 2 3 4 6");
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Tests that queries from the statement cache answer as planned ones do, whatever changes between their executions.
 
 mod literals;
+mod row_programs;
 
 use hypertide_runtime::TransactionStatus;
 use hypertide_sql::parser::Statement;
-use sqlparser::ast::Statement as Ast;
 
 use super::cluster::Cluster;
 use crate::Session;
@@ -17,8 +17,7 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
     }
     let Ok(prepared) = session.parse(sql) else { return false };
     let Statement::Query(ast) = &*prepared.statement else { return false };
-    let Ast::Query(query) = &**ast else { return false };
-    cluster.block_on(session.admit_statement(&prepared, query, &[])).expect("it is admitted");
+    cluster.block_on(session.admit_statement(&prepared, ast, &[])).expect("it is admitted");
     // Binding has repeated the warnings of the statement.
     session.take_notices();
     session.cached_statement(&prepared).is_some()

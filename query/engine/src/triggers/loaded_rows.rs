@@ -159,13 +159,7 @@ impl KeptLoad<'_> {
         let events = PlannedEvents::only(TriggerEvent::Insert).with_stages(self.stages.cloned());
         let mut firing = triggers.begin(session, &mut writer, frame, &table, events).await?;
         let policy = (!table.columns.keys.is_empty()).then_some(Policy::Refuse);
-        let change = TableChange {
-            frame,
-            table,
-            values: &[],
-            deadline: frame.deadline,
-            is_changed_already: false,
-        };
+        let change = TableChange::new(frame, table, &[]);
         let mut sink = InsertSink::new(&change, &mut writer, policy.as_ref(), false);
         let mut rows = self.rows.stream();
         if let (Some(stages), Some(firing)) = (self.stages, &mut firing) {

@@ -23,6 +23,7 @@ use hypertide_proto::{
 use hypertide_runtime::{generation_cache::GenerationCache, worker_pool::cores};
 use hypertide_storage::ChunkStore;
 
+use super::lookup::DecodedLookup;
 use crate::rules::{
     JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
     group_by_runs, look_up_expressions, merge_stored_partials, prepare_expressions, spill_joins,
@@ -41,6 +42,7 @@ type Plan = Arc<dyn ExecutionPlan>;
 pub(super) struct FragmentPreparer {
     context: Arc<TaskContext>,
     templates: GenerationCache<Bytes, Arc<DecodedTemplate>>,
+    lookups: GenerationCache<Bytes, Arc<DecodedLookup>>,
 }
 
 struct DecodedTemplate {
@@ -54,7 +56,7 @@ struct DecodedTemplate {
 
 impl FragmentPreparer {
     pub(super) fn new(context: Arc<TaskContext>) -> Self {
-        Self { context, templates: GenerationCache::default() }
+        Self { context, templates: GenerationCache::default(), lookups: GenerationCache::default() }
     }
 
     /// Returns the plan of a request. This may read the headers of chunk files.
@@ -71,6 +73,18 @@ impl FragmentPreparer {
             template.prepare(&rows.applied_to(&template.spec), store)
         };
         plan.map_err(|error| rpc_error(&error))
+    }
+
+    /// Returns the lookup with this encoded shape.
+    pub(super) fn lookup(&self, bytes: &Bytes) -> Result<Arc<DecodedLookup>, RpcError> {
+        if let Some(lookup) = self.lookups.get(bytes) {
+            return Ok(lookup);
+        }
+        let lookup = Arc::new(DecodedLookup::new(&self.decode(bytes)?).map_err(invalid)?);
+        if bytes.len() <= TEMPLATE_BYTES_MAX {
+            self.lookups.insert(Bytes::copy_from_slice(bytes), Arc::clone(&lookup));
+        }
+        Ok(lookup)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Plan, RpcError> {

@@ -90,6 +90,22 @@ impl ExpressionTest {
 /// Returns an expression in the form for a [`TestSlot`]; `None` if it belongs to one statement. Also for a cast, which the
 /// optimizer may move to the constants.
 fn as_operand(operand: &Expr) -> Option<Expr> {
+    let is_computed =
+        matches!(operand, Expr::ScalarFunction(_) | Expr::BinaryExpr(_) | Expr::Case(_));
+    if !is_computed || !is_for_all_statements(operand) {
+        return None;
+    }
+    let unqualified = operand.clone().transform_up(|part| {
+        Ok(match part {
+            Expr::Column(column) => Transformed::yes(ident(column.name)),
+            other => Transformed::no(other),
+        })
+    });
+    unqualified.data().ok()
+}
+
+/// Returns true if data nodes can compute an expression, with the same result for each statement.
+pub(crate) fn is_for_all_statements(operand: &Expr) -> bool {
     let mut parts = 0;
     let is_unfit = operand.exists(|part| {
         parts += 1;
@@ -107,18 +123,7 @@ fn as_operand(operand: &Expr) -> Option<Expr> {
                 _ => true,
             })
     });
-    let is_computed =
-        matches!(operand, Expr::ScalarFunction(_) | Expr::BinaryExpr(_) | Expr::Case(_));
-    if !is_computed || is_unfit.ok()? {
-        return None;
-    }
-    let unqualified = operand.clone().transform_up(|part| {
-        Ok(match part {
-            Expr::Column(column) => Transformed::yes(ident(column.name)),
-            other => Transformed::no(other),
-        })
-    });
-    unqualified.data().ok()
+    matches!(is_unfit, Ok(false))
 }
 
 /// Puts the tests into their slots in a plan and its fragments.

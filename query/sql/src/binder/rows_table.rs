@@ -84,6 +84,21 @@ impl RowsTable {
         *self.rows.lock().unwrap_or_else(PoisonError::into_inner) = ComputedRows::Source(source);
     }
 
+    /// Returns the rows; `None` if each scan reads them anew.
+    #[must_use]
+    pub fn rows_in_memory(&self) -> Option<Vec<RecordBatch>> {
+        match &*self.rows.lock().unwrap_or_else(PoisonError::into_inner) {
+            ComputedRows::Batches(rows) => Some(rows.clone()),
+            ComputedRows::Source(_) => None,
+        }
+    }
+
+    /// Removes the rows.
+    pub fn clear(&self) {
+        *self.rows.lock().unwrap_or_else(PoisonError::into_inner) =
+            ComputedRows::Batches(Vec::new());
+    }
+
     /// Returns the columns as scans return them.
     #[must_use]
     pub fn columns(&self) -> SchemaRef {

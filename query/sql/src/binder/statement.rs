@@ -57,6 +57,32 @@ pub struct BoundStatement {
     pub body: Part,
     /// Types of the parameters `$1`, `$2` and so on.
     pub parameters: Vec<PgType>,
+    /// False if the text may mean something else at another time.
+    pub is_timeless: bool,
+}
+
+impl BoundStatement {
+    /// Returns the steps, and then the body.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.steps.iter().map(|step| &step.part).chain([&self.body])
+    }
+
+    /// Like [`Self::parts`], to change them.
+    pub fn parts_mut(&mut self) -> impl Iterator<Item = &mut Part> {
+        self.steps.iter_mut().map(|step| &mut step.part).chain([&mut self.body])
+    }
+
+    /// Removes the rows that an execution has computed.
+    pub fn clear_rows(&self) {
+        self.steps.iter().filter_map(|step| step.rows.as_ref()).for_each(|rows| rows.clear());
+        for part in self.parts() {
+            let Part::Change(change) = part else { continue };
+            change.returning.iter().for_each(|returning| returning.rows.clear());
+            if let Action::Insert(Insertion { conflict: Some(conflict), .. }) = &change.action {
+                conflict.update.iter().for_each(|update| update.rows.clear());
+            }
+        }
+    }
 }
 
 /// Part of a statement that runs by itself.
@@ -114,7 +140,8 @@ pub fn bind_statement(
     let mut binder = Binder::new(schema, environment);
     let bound = binder.bind_statement(statement);
     let (steps, body) = bound.map_err(|error| error.into_error(environment.text))?;
-    Ok(BoundStatement { steps, body, parameters: binder.parameter_types()? })
+    let is_timeless = !binder.reads_clock();
+    Ok(BoundStatement { steps, body, parameters: binder.parameter_types()?, is_timeless })
 }
 
 /// Binds an INSERT for many executions, with a query even for rows of literals. Also returns the types of its parameters.

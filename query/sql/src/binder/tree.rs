@@ -414,6 +414,20 @@ pub enum Comparison {
     NotDistinct,
 }
 
+impl Comparison {
+    /// Returns the comparison that has the same result for swapped sides.
+    #[must_use]
+    pub const fn swapped(self) -> Self {
+        match self {
+            Self::Less => Self::Greater,
+            Self::LessOrEqual => Self::GreaterOrEqual,
+            Self::Greater => Self::Less,
+            Self::GreaterOrEqual => Self::LessOrEqual,
+            Self::Equal | Self::NotEqual | Self::Distinct | Self::NotDistinct => self,
+        }
+    }
+}
+
 /// An entry of the catalog's functions, compared by its OID.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcedureRef(pub &'static Procedure);

@@ -153,7 +153,7 @@ impl Lowering<'_> {
             }
             (DataType::LargeBinary, DataType::Decimal128(p, s)) => {
                 if let Some(value) = numeric_constant(&left)? {
-                    return compare_with_constant(right, (p, s), swapped(comparison), &value);
+                    return compare_with_constant(right, (p, s), comparison.swapped(), &value);
                 }
             }
             (DataType::Decimal128(p1, s1), DataType::Decimal128(p2, s2)) => {
@@ -269,16 +269,6 @@ fn are_clocks_steady(zone: Zone, instant: i64) -> bool {
     let offset_after = |days| zone.offset_at(instant.saturating_add(days * DAY_MICROS));
     // Two offsets differ by less than two days.
     offset_after(-2) == offset_after(2)
-}
-
-const fn swapped(comparison: Comparison) -> Comparison {
-    match comparison {
-        Comparison::Less => Comparison::Greater,
-        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
-        Comparison::Greater => Comparison::Less,
-        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
-        same => same,
-    }
 }
 
 /// Returns the decimal type that holds the values of two others.

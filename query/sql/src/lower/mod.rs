@@ -62,6 +62,7 @@ pub use open_expression::{ExpressionInput, OpenExpression};
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
 pub use recursive::recursion_columns;
+pub use subquery::conjuncts;
 pub use template::{QueryTemplate, ScanConditions};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};

@@ -7,8 +7,12 @@ use std::{
 
 use arrow::datatypes::{DataType, Field};
 use datafusion::{
-    common::{Column, DFSchema, config::ConfigOptions},
-    logical_expr::{EmptyRelation, Expr, LogicalPlan},
+    common::{
+        Column, DFSchema,
+        config::ConfigOptions,
+        tree_node::{Transformed, TreeNode as _},
+    },
+    logical_expr::{EmptyRelation, Expr, LogicalPlan, ident},
     optimizer::{Optimizer, OptimizerContext, simplify_expressions::SimplifyExpressions},
 };
 
@@ -44,6 +48,9 @@ const QUICK_FOR_ONE_ROW: &str = "\
     json_object_field json_object_field_text jsonb_object_field jsonb_object_field_text left numeric_add numeric_div \
     numeric_mul numeric_sub quote_ident quote_literal right round substr to_char";
 
+/// Returns the position and the type of a column.
+type ColumnFinder<'a> = &'a dyn Fn(ColumnId) -> (usize, DataType);
+
 /// An expression without subqueries and without functions of a session.
 #[derive(Debug)]
 pub struct OpenExpression {
@@ -76,11 +83,60 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
+        let find_column = |id| {
+            let scan = scan.expect("only a table has columns");
+            let found = scan.columns.iter().find(|(known, _)| *known == id);
+            let (_, at) = *found.expect("the scan has all columns in use");
+            (at, scan.table.source.schema().field(at).data_type().clone())
+        };
+        Self::with_columns(scalar, &find_column, style, options)
+    }
+
+    /// Like [`Self::of`], over rows with these columns; also `None` if it reads another one.
+    pub fn over(
+        scalar: &Scalar,
+        columns: &[(ColumnId, DataType)],
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+    ) -> Result<Option<Self>, Error> {
+        let find = |id| columns.iter().enumerate().find(|(_, (known, _))| *known == id);
+        if scalar.outer_columns().into_iter().any(|id| find(id).is_none()) {
+            return Ok(None);
+        }
+        let find_column = |id| {
+            let (at, (_, data_type)) = find(id).expect("all columns are known");
+            (at, data_type.clone())
+        };
+        Self::with_columns(scalar, &find_column, style, options)
+    }
+
+    fn with_columns(
+        scalar: &Scalar,
+        find_column: ColumnFinder<'_>,
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+    ) -> Result<Option<Self>, Error> {
         if scalar.any(&mut needs_plan) {
             return Ok(None);
         }
-        Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, scan))
+        Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, find_column))
             .map(Some)
+    }
+
+    /// Returns the expression with these names for the columns at their positions; `None` if it has other inputs.
+    #[must_use]
+    pub fn with_column_names(&self, names: &[&str]) -> Option<Expr> {
+        let name = |input: &ExpressionInput| match input {
+            ExpressionInput::Column(at) => names.get(*at).copied(),
+            ExpressionInput::Parameter(_) | ExpressionInput::Clock(_) => None,
+        };
+        let names: Vec<&str> = self.inputs.iter().map(name).collect::<Option<_>>()?;
+        let renamed = self.expr.clone().transform_up(|part| {
+            let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
+            let name = names.get(self.schema.index_of_column(column)?);
+            Ok(Transformed::yes(ident(*name.expect("each field has its input"))))
+        });
+        Some(renamed.expect("the schema has all columns of the expression").data)
     }
 
     /// Plans an expression of a routine, which runs for one row. It may have records and functions of a session, but neither
@@ -90,8 +146,10 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Self, Error> {
-        let planned =
-            Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, None))?;
+        let no_column: ColumnFinder<'_> = &|_| unreachable!("only a table has columns");
+        let planned = Self::plan(scalar, style, options, &|inputs, scalar| {
+            inputs.replace_in(scalar, no_column)
+        })?;
         let may_take_long = scalar.any(&mut |part| match &part.kind {
             ScalarKind::External(..) => true,
             ScalarKind::Call(procedure, _) => {
@@ -162,20 +220,20 @@ impl InputColumns {
     }
 
     /// Replaces the columns and parameters of an expression by inputs.
-    fn replace_in(&mut self, scalar: &mut Scalar, scan: Option<&TableScan>) {
+    fn replace_in(&mut self, scalar: &mut Scalar, find_column: ColumnFinder<'_>) {
         let id = match scalar.kind {
             ScalarKind::Parameter(at) => {
                 let data_type = catalog().arrow_type(PgType::of(scalar.pg_type.oid));
                 self.add(ExpressionInput::Parameter(at), data_type)
             }
             ScalarKind::Column(id) => {
-                let scan = scan.expect("only a table has columns");
-                let found = scan.columns.iter().find(|(known, _)| *known == id);
-                let (_, at) = *found.expect("the scan has all columns in use");
-                let data_type = scan.table.source.schema().field(at).data_type().clone();
+                let (at, data_type) = find_column(id);
                 self.add(ExpressionInput::Column(at), data_type)
             }
-            _ => return scalar.each_operand_mut(&mut |operand| self.replace_in(operand, scan)),
+            _ => {
+                return scalar
+                    .each_operand_mut(&mut |operand| self.replace_in(operand, find_column));
+            }
         };
         scalar.kind = ScalarKind::Column(id);
     }

@@ -5,14 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use datafusion::{
-    common::{DFSchema, ScalarValue},
-    logical_expr::{BinaryExpr, Expr, Operator},
-};
+use datafusion::{common::DFSchema, logical_expr::Expr};
 
 use super::{
-    Environment, ExpressionInput, Lowering, OpenExpression, Strictness, constant_value,
-    domain::Domain, scalar::has_subquery, subquery::conjuncts,
+    Environment, ExpressionInput, Lowering, OpenExpression, Strictness, domain::Domain,
+    scalar::has_subquery, subquery::conjuncts,
 };
 use crate::{
     Error,
@@ -26,23 +23,6 @@ pub struct RowExpressions {
     pub conditions: Vec<OpenExpression>,
     /// Columns of the result.
     pub outputs: Vec<OpenExpression>,
-}
-
-impl RowExpressions {
-    /// Returns the only value that the table's column at a position has in the rows that pass; `None` if there may be several.
-    pub fn fixed_value(&self, position: usize) -> Option<ScalarValue> {
-        let conditions = self.conditions.iter();
-        conditions.filter(|own| own.inputs == [ExpressionInput::Column(position)]).find_map(|own| {
-            let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &own.expr else {
-                return None;
-            };
-            let ((Expr::Column(_), value) | (value, Expr::Column(_))) = (&**left, &**right) else {
-                return None;
-            };
-            // A constant that fails is left to the plan, which reports the error if a row needs the value.
-            constant_value(value).ok()?
-        })
-    }
 }
 
 /// Plans the expressions of a query for one execution; `None` if it has subqueries, or does more than filter a table and compute columns.

@@ -446,7 +446,8 @@ fn has_volatile_left_side(subquery: &Subquery) -> bool {
 }
 
 /// Splits a condition at AND.
-pub(super) fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
+#[must_use]
+pub fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
     match &condition.kind {
         ScalarKind::And(all) => all.iter().flat_map(conjuncts).collect(),
         _ => vec![condition],

@@ -1,4 +1,4 @@
-//! Takes the literals out of a WHERE clause, so that queries which differ only in them can share a plan.
+//! Takes the literals out of WHERE and SET clauses, so that statements which differ only in them can share a plan.
 //!
 //! ```text
 //! WHERE host = 'a' AND time > now() - interval '3 hours' AND v > -5
@@ -12,14 +12,14 @@ use std::ops::{ControlFlow, Range};
 
 use sqlparser::{
     ast::{
-        CastKind, DataType, Expr, Query, SetExpr, TableFactor, TypedString, UnaryOperator, Value,
+        CastKind, DataType, Expr, Statement as Ast, TypedString, UnaryOperator, Value,
         ValueWithSpan,
     },
     tokenizer::Location,
 };
 
 use super::{
-    byte_position,
+    byte_position, change_in,
     tree_walk::{WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use crate::{
@@ -32,7 +32,7 @@ const LITERALS_MAX: usize = 256;
 /// Stands for a literal in a masked text.
 const MASK: char = '\0';
 
-/// The literals in the WHERE clause of a query, in the order of its text.
+/// The literals in the WHERE and SET clauses of a statement, in the order of its text.
 #[derive(Debug)]
 pub struct FilterLiterals(Vec<FilterLiteral>);
 
@@ -47,32 +47,35 @@ struct FilterLiteral {
     pg_type: Option<PgType>,
 }
 
+/// The surroundings of an expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LiteralPlace {
+    Condition,
+    /// A value of SET. The arguments of its functions keep their literals, which may name sequences or choose kernels.
+    Assignment,
+    Other,
+}
+
 impl FilterLiterals {
-    /// Finds the literals of a query that was parsed from `sql`; `None` if none can become a parameter.
+    /// Finds the literals of a statement that was parsed from `sql`; `None` if none can become a parameter.
     #[must_use]
-    pub fn of(query: &Query, sql: &str) -> Option<Self> {
-        let filter = filter_of(query).filter(|_| !sql.contains(MASK))?;
+    pub fn of(statement: &Ast, sql: &str) -> Option<Self> {
         let mut literals = Vec::new();
         // The walk reaches a literal after the sign or the word `interval` that belongs to it.
         let mut visited = None;
-        let walked = walk(filter, |step| {
-            match step {
-                WalkStep::Query(_) => return ControlFlow::Break(()),
-                WalkStep::Expr(expr) => {
-                    if let Some(value) = literal_in(expr)
-                        && visited.replace(value.span.start) != Some(value.span.start)
-                    {
-                        literals.extend(FilterLiteral::of(expr, value, sql));
-                    }
-                }
-                _ => {}
+        let walked = walk_clauses(statement, |expr| {
+            if let Some(value) = literal_in(expr)
+                && visited.replace(value.span.start) != Some(value.span.start)
+            {
+                literals.extend(FilterLiteral::of(expr, value, sql));
             }
             break_if(literals.len() > LITERALS_MAX)
         });
         literals.sort_unstable_by_key(|literal| literal.bytes.start);
         let are_apart =
             literals.array_windows().all(|[one, next]| one.bytes.end <= next.bytes.start);
-        (walked.is_continue() && are_apart && !literals.is_empty()).then_some(Self(literals))
+        (walked.is_continue() && are_apart && !literals.is_empty() && !sql.contains(MASK))
+            .then_some(Self(literals))
     }
 
     /// Returns the statement with a mark in place of each literal.
@@ -99,23 +102,22 @@ impl FilterLiterals {
         self.0.iter().map(|literal| literal.text.as_str())
     }
 
-    /// Returns the query with parameters in place of the literals; `None` if it might then mean something else.
+    /// Returns the statement with parameters in place of the literals; `None` if it might then mean something else.
     #[must_use]
-    pub fn parameterize(&self, query: &Query) -> Option<Query> {
+    pub fn parameterize(&self, statement: &Ast) -> Option<Ast> {
         let is_parameter = |expr: &Expr| {
             matches!(expr, Expr::Value(ValueWithSpan { value: Value::Placeholder(_), .. }))
         };
-        walk_expressions(query, |expr| break_if(is_parameter(expr))).continue_value()?;
-        walk_expressions(filter_of(query)?, |expr| break_if(needs_literals(expr)))
-            .continue_value()?;
-        let mut query = query.clone();
-        let walked = walk_expressions_mut(&mut query, |expr| {
+        walk_expressions(statement, |expr| break_if(is_parameter(expr))).continue_value()?;
+        walk_clauses(statement, |expr| break_if(needs_literals(expr))).continue_value()?;
+        let mut statement = statement.clone();
+        let walked = walk_expressions_mut(&mut statement, |expr| {
             if let Some(parameter) = self.parameter_for(expr) {
                 *expr = parameter;
             }
             ControlFlow::<()>::Continue(())
         });
-        walked.is_continue().then_some(query)
+        walked.is_continue().then_some(statement)
     }
 
     /// Returns the replacement of an expression whose parts are replaced already.
@@ -171,15 +173,53 @@ impl FilterLiteral {
     }
 }
 
-/// Returns the WHERE clause of a query, or else that of the subquery which is its only source.
-fn filter_of(query: &Query) -> Option<&Expr> {
-    let SetExpr::Select(select) = query.body.as_ref() else { return None };
-    let [source] = select.from.as_slice() else { return None };
-    match (&select.selection, &source.relation) {
-        _ if !source.joins.is_empty() => None,
-        (None, TableFactor::Derived { subquery, .. }) => filter_of(subquery),
-        (filter, _) => filter.as_ref(),
-    }
+/// Visits the expressions whose literals may become parameters. A subquery in them counts only with its own WHERE clause.
+fn walk_clauses(
+    statement: &Ast,
+    mut visit: impl FnMut(&Expr) -> ControlFlow<()>,
+) -> ControlFlow<()> {
+    let mut clauses = clauses_of(statement);
+    let mut open = Vec::new();
+    walk(statement, |step| {
+        match step {
+            WalkStep::Query(query) => {
+                clauses.extend(change_in(&query.body).into_iter().flat_map(clauses_of));
+                open.push(LiteralPlace::Other);
+            }
+            WalkStep::Select(select) => {
+                let condition = select.selection.as_ref().map(std::ptr::from_ref);
+                clauses.extend(condition.map(|own| (own, LiteralPlace::Condition)));
+            }
+            WalkStep::Expr(expr) => {
+                let clause = clauses.iter().find(|(start, _)| std::ptr::eq(*start, expr));
+                let place = match clause.map(|(_, place)| place).or(open.last()) {
+                    Some(LiteralPlace::Assignment) if matches!(expr, Expr::Function(_)) => {
+                        LiteralPlace::Other
+                    }
+                    place => place.copied().unwrap_or(LiteralPlace::Other),
+                };
+                open.push(place);
+                if place != LiteralPlace::Other {
+                    return visit(expr);
+                }
+            }
+            WalkStep::QueryEnd | WalkStep::ExprEnd(_) => _ = open.pop(),
+            WalkStep::TableFactor(_) | WalkStep::Relation(_) => {}
+        }
+        ControlFlow::Continue(())
+    })
+}
+
+/// Returns the addresses of the condition and the new values of an UPDATE or DELETE.
+fn clauses_of(statement: &Ast) -> Vec<(*const Expr, LiteralPlace)> {
+    let (condition, assignments) = match statement {
+        Ast::Update(update) => (&update.selection, update.assignments.as_slice()),
+        Ast::Delete(delete) => (&delete.selection, [].as_slice()),
+        _ => return Vec::new(),
+    };
+    let values = assignments.iter().map(|own| (&own.value, LiteralPlace::Assignment));
+    let all = condition.iter().map(|own| (own, LiteralPlace::Condition)).chain(values);
+    all.map(|(expr, place)| (std::ptr::from_ref(expr), place)).collect()
 }
 
 /// Returns the token of an expression that the binder reads as one literal.

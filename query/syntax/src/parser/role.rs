@@ -441,6 +441,12 @@ pub fn without_password(sql: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns true if [`without_password`] may have cut a text off. Different statements then have the same text.
+#[must_use]
+pub fn is_cut_off(sql: &str) -> bool {
+    sql.contains(HIDDEN)
+}
+
 /// Returns the start of a statement on a role whose first quoted text can only be a password, as after IDENTIFIED BY.
 fn before_stray_text(sql: &str) -> Option<&str> {
     let before = sql.split_once(['\'', '$'])?.0.trim_end();

@@ -9,6 +9,7 @@
 //!
 //! - A transaction takes part if all its rows are still [buffered](super::append_buffer) and it changes no definition. Its
 //!   commit then depends only on the keys that it references, which the record names for all members.
+//! - So does a statement with a [postponed](super::postponed) write. Its table has unique keys, and so no appends.
 //! - Nobody waits for a group to fill: a transaction that finds no commit under way commits at once, by itself.
 //! - A member may have built its rows without a read barrier. The group takes one beside its prepare, and commits only if the
 //!   definitions are still the same.
@@ -35,7 +36,8 @@ use hypertide_runtime::{Error, metrics};
 use tokio::sync::oneshot;
 
 use super::{
-    Committed, Share, WriteTag, Writer, append_buffer::AppendBuffer, commit::SETTLE_TIMEOUT,
+    Committed, PostponedWrite, Share, WriteTag, Writer, append_buffer::AppendBuffer,
+    commit::SETTLE_TIMEOUT,
 };
 use crate::{
     commit_guard::CommitGuard,
@@ -64,6 +66,7 @@ type TableVersions = BTreeMap<TableId, u32>;
 pub struct GroupMember {
     context: Arc<WriteContext>,
     buffer: AppendBuffer,
+    postponed: Option<Arc<PostponedWrite>>,
     /// The chunks of the rows, without parts.
     shares: BTreeMap<ChunkId, Share>,
     write: Option<MemberWrite>,
@@ -94,18 +97,7 @@ impl Writer {
         let Some(tables) = self.groupable_tables(write) else {
             return Box::pin(self.commit_alone(write, deadline)).await;
         };
-        let (reply, outcome) = oneshot::channel();
-        let member = GroupMember {
-            context: Arc::clone(&self.context),
-            buffer: self.buffer.clone(),
-            shares: self.shares.clone(),
-            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: self.buffered_rows() }),
-            unconfirmed: self.unconfirmed.clone(),
-            checked_keys: self.references.checked.clone(),
-            guard: CommitGuard::current(),
-            deadline,
-            reply,
-        };
+        let (member, outcome) = self.as_member(write, deadline);
         let committed = match self.context.append_queues.join(tables, member).map(|(turn, _)| turn)
         {
             Some(turn) => turn.hold_during(Box::pin(self.commit_alone(write, deadline))).await?,
@@ -119,6 +111,45 @@ impl Writer {
             metrics::appends_committed(1);
         }
         Ok(committed)
+    }
+
+    /// Commits a postponed write with the next group, or as a group of its own if none is under way.
+    pub(super) async fn join_group(
+        &self,
+        write: &Arc<PostponedWrite>,
+        deadline: Instant,
+    ) -> GroupOutcome {
+        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
+        let (member, outcome) = self.as_member(None, deadline);
+        let member = GroupMember { postponed: Some(Arc::clone(write)), ..member };
+        let tables = [(write.table.id, write.table.version)].into();
+        match self.context.append_queues.join(tables, member) {
+            Some((turn, member)) => {
+                turn.hold_during(Box::pin(commit_members(&mut vec![member]))).await
+            }
+            None => await_outcome(outcome, deadline).await,
+        }
+    }
+
+    fn as_member(
+        &self,
+        write: Option<WriteTag>,
+        deadline: Instant,
+    ) -> (GroupMember, oneshot::Receiver<GroupOutcome>) {
+        let (reply, outcome) = oneshot::channel();
+        let member = GroupMember {
+            context: Arc::clone(&self.context),
+            buffer: self.buffer.clone(),
+            postponed: None,
+            shares: self.shares.clone(),
+            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: self.buffered_rows() }),
+            unconfirmed: self.unconfirmed.clone(),
+            checked_keys: self.references.checked.clone(),
+            guard: CommitGuard::current(),
+            deadline,
+            reply,
+        };
+        (member, outcome)
     }
 
     async fn commit_alone(
@@ -202,8 +233,17 @@ impl GroupedCommit for GroupMember {
     const TURNS_MAX: usize = 3;
 
     async fn commit_group(turn: GroupTurn<Self>, mut members: Vec<Self>) {
+        let mut accepted: Vec<Arc<PostponedWrite>> = Vec::new();
+        let competitors = members.extract_if(.., |member| {
+            let Some(write) = &member.postponed else { return false };
+            let fits = accepted.iter().all(|earlier| write.fits_beside(earlier));
+            accepted.extend(fits.then(|| Arc::clone(write)));
+            !fits
+        });
+        let competitors: Vec<Self> = competitors.collect();
         let outcome = turn.hold_during(Box::pin(commit_members(&mut members))).await;
         members.into_iter().for_each(|member| member.end(outcome.clone()));
+        competitors.into_iter().for_each(|member| member.end(GroupOutcome::Alone));
     }
 }
 
@@ -219,7 +259,14 @@ async fn commit_members(members: &mut Vec<GroupMember>) -> GroupOutcome {
         let images: Vec<_> =
             members.iter().filter_map(|member| member.unconfirmed.clone()).collect();
         let confirmed = confirm_definitions(&context, &images, deadline);
-        let prepared = try_join(writer.flush_statement(deadline), confirmed);
+        let writes: Vec<_> = members.iter().filter_map(|member| member.postponed.clone()).collect();
+        let stored = async {
+            if !writes.is_empty() {
+                Box::pin(writer.store_postponed(&writes, deadline)).await?;
+            }
+            writer.flush_statement(deadline).await
+        };
+        let prepared = try_join(stored, confirmed);
         let prepared = tokio::time::timeout(PREPARE_PATIENCE, prepared);
         // The members that an error concerns meet it again by themselves.
         let Ok(Ok(_)) = prepared.await else { return GroupOutcome::Alone };
@@ -228,7 +275,10 @@ async fn commit_members(members: &mut Vec<GroupMember>) -> GroupOutcome {
         }
         return match writer.commit(None, deadline).await {
             Ok(Committed::Now(index)) => {
-                metrics::appends_committed(members.len());
+                match writes.is_empty() {
+                    true => metrics::appends_committed(members.len()),
+                    false => metrics::group_committed(members.len()),
+                }
                 GroupOutcome::Committed(index)
             }
             #[cfg(feature = "bug_reply_before_apply")]

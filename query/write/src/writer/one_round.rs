@@ -1,7 +1,8 @@
 //! The first keyed write of a transaction in one round: it goes to all replicas at once, and waits for nobody.
 //!
 //! After a refusal, some replicas may hold the parts, and two competitors may each hold one replica. So the writer aborts and
-//! continues as a new transaction. That is possible only because it had written nothing before.
+//! continues as a new transaction. That is possible only because it had written nothing before. A later write also asks all replicas
+//! at once, but takes its parts back by an undo part, and then queues for its places.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -73,11 +74,7 @@ impl Writer {
         rows: &[RecordBatch],
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
-        // A range of time is likely to meet other writers.
-        let is_few =
-            places.sum::<Option<usize>>().is_some_and(|count| count <= ONE_ROUND_PLACES_MAX);
-        if !is_few || !self.may_assume(table, WriteAssumption::NoCompetitor, rows) {
+        if !are_few(tombstones) || !self.may_assume(table, WriteAssumption::NoCompetitor, rows) {
             return Ok(false);
         }
         let is_written =
@@ -88,7 +85,19 @@ impl Writer {
         Ok(is_written)
     }
 
-    async fn try_one_round(
+    /// Counts a later write of the transaction, and returns true if it may go to all replicas at once.
+    pub(super) fn may_skip_first_round(
+        &self,
+        table: &Table,
+        tombstones: &[(Chunk, Tombstone)],
+    ) -> bool {
+        self.waits
+            && self.has_undo_parts()
+            && are_few(tombstones)
+            && self.context.backoff.admit_write(table.id, WriteAssumption::NoCompetitor)
+    }
+
+    pub(super) async fn try_one_round(
         &mut self,
         table: &Arc<Table>,
         tombstones: &[(Chunk, Tombstone)],
@@ -128,7 +137,7 @@ impl Writer {
     }
 
     /// Encodes the collected rows at once, if that is quicker than waking a blocking thread for each chunk.
-    fn keep_few_gathered(&mut self) -> Result<(), Error> {
+    pub(super) fn keep_few_gathered(&mut self) -> Result<(), Error> {
         let bytes: usize = self.gathers.values().map(|gather| gather.bytes()).sum();
         if bytes > INLINE_BYTES_MAX || !self.encoding.is_empty() || !self.buffer.is_empty() {
             return Ok(());
@@ -151,4 +160,10 @@ impl Writer {
             tokio::time::timeout(RELEASE_TIMEOUT, aborting).await.ok();
         }
     }
+}
+
+/// Returns true if tombstones reserve a few single places. A range of time is likely to meet other writers.
+fn are_few(tombstones: &[(Chunk, Tombstone)]) -> bool {
+    let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
+    places.sum::<Option<usize>>().is_some_and(|count| count <= ONE_ROUND_PLACES_MAX)
 }

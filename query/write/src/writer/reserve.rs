@@ -27,12 +27,19 @@ use tokio::task::JoinSet;
 use super::{
     LoggedPart, Members, PartKind, Share, WriteMark, Writer, contended, erases::bound_by_predicate,
 };
-use crate::row_places::has_keyless_rows;
+use crate::{refusal_backoff::WriteAssumption, row_places::has_keyless_rows};
 
 /// Time for the other replicas to release places that the first one has released: decisions do not arrive at once.
 const DECISION_PATIENCE: Duration = Duration::from_millis(30);
 /// Time for which an attempt waits for a holder if the data nodes know no claims.
 const POLLING_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The replicas of each round, with the time for which they may refuse.
+type Rounds = &'static [(Members, Duration)];
+
+/// Two competitors may each get one replica. Both then take their parts back, and their claims decide who is first.
+const ONE_ROUND: Rounds = &[(Members::All, Duration::ZERO)];
+const TWO_ROUNDS: Rounds = &[(Members::First, Duration::ZERO), (Members::All, DECISION_PATIENCE)];
 
 impl Writer {
     /// Adds tombstones and the rows that follow them, and waits until the tombstones are durable on every replica. Waits for
@@ -55,14 +62,20 @@ impl Writer {
         if Box::pin(self.try_uncontended(table, &tombstones, rows, deadline)).await? {
             return Ok(());
         }
+        let mut rounds =
+            if self.may_skip_first_round(table, &tombstones) { ONE_ROUND } else { TWO_ROUNDS };
         loop {
             let mark = self.store_earlier_parts(deadline).await?;
             self.conflict = None;
-            let Err(error) = self.reserve_and_write(table, &tombstones, rows, deadline).await
+            let Err(error) =
+                self.reserve_and_write(table, &tombstones, rows, rounds, deadline).await
             else {
                 self.note_won(&tombstones);
                 return Ok(());
             };
+            if std::mem::replace(&mut rounds, TWO_ROUNDS) == ONE_ROUND && self.conflict.is_some() {
+                self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
+            }
             let may_wait = self.waits && error.state.0 == "40001" && Instant::now() < deadline;
             let holding_disk = match self.conflict.filter(|_| may_wait) {
                 Some(RowConflict::Held(rid)) if self.has_undo_parts() => Some(rid),
@@ -86,7 +99,9 @@ impl Writer {
                 if hypertide_proto::planted::shown("bug_wait_skips_rerun") {
                     let snapshot = self.context.catalog.barrier(deadline).await?.snapshot();
                     tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
-                    return self.reserve_and_write(table, &tombstones, rows, deadline).await;
+                    return self
+                        .reserve_and_write(table, &tombstones, rows, rounds, deadline)
+                        .await;
                 }
                 Box::pin(self.note_lost(table, &tombstones)).await;
                 return Err(self.run_again());
@@ -95,7 +110,7 @@ impl Writer {
     }
 
     /// Returns true if all data nodes understand the scopes of places, and probes.
-    fn has_scopes(&self) -> bool {
+    pub(super) fn has_scopes(&self) -> bool {
         self.context.catalog.image().catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
     }
 
@@ -112,16 +127,18 @@ impl Writer {
         Ok(mark)
     }
 
-    /// Sends tombstones to the first replicas, then to all. A few rows travel with them, which saves a round of fsyncs.
+    /// Sends tombstones to the replicas, round by round. A few rows travel with them, which saves a round of fsyncs.
     async fn reserve_and_write(
         &mut self,
         table: &Arc<Table>,
         tombstones: &[(Chunk, Tombstone)],
         rows: &[RecordBatch],
+        rounds: Rounds,
         deadline: Instant,
     ) -> Result<(), Error> {
         self.keep_tombstones(table, tombstones)?;
         self.write_batches(table, rows, deadline).await?;
+        self.keep_few_gathered()?;
         self.encode_gathered();
         self.keep_encoded(0).await?;
         while !self.under_way.is_empty() {
@@ -129,9 +146,7 @@ impl Writer {
         }
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         let polls = self.waits && !self.has_undo_parts();
-        for (members, patience) in
-            [(Members::First, Duration::ZERO), (Members::All, DECISION_PATIENCE)]
-        {
+        for (members, patience) in rounds.iter().copied() {
             let patience = if polls { POLLING_PATIENCE } else { patience };
             let covered = self.cover(members, patience, deadline).await;
             covered.map_err(|error| {

@@ -1,11 +1,11 @@
 //! The part of a writer that lives as long as one statement.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::statistics::TableCounters;
 
-use super::{Writer, reserve::StatementPlaces};
+use super::{PostponedWrite, Writer, reserve::StatementPlaces};
 use crate::references::StatementKeys;
 
 /// The state of one statement. It is taken out of the writer as a whole while nested statements run.
@@ -20,6 +20,11 @@ pub struct StatementState {
     pub changes: Vec<(TableId, TableCounters)>,
     /// The tables that its triggers and functions have changed.
     pub nested_writes: BTreeSet<TableId>,
+    /// True if it is a transaction of its own, writes once, and reads nothing of its own afterwards.
+    pub may_postpone: bool,
+    pub(super) postponed: Option<Arc<PostponedWrite>>,
+    /// The log entry by which a group has committed it.
+    pub committed_at: Option<u64>,
 }
 
 impl Writer {

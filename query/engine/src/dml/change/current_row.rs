@@ -60,8 +60,11 @@ pub(crate) async fn run(
     let alias = quote_identifier(&alias.map_or(name, fold)).into_owned();
     let test = Box::pin(identify_row(session, frame, &cursor, &table, &alias)).await?;
     *condition = Some(parse_expression(test.as_deref().unwrap_or("false"))?);
-    let keyed =
-        Prepared { statement: Arc::new(Statement::Change(change.clone())), ..prepared.clone() };
+    let keyed = Prepared {
+        statement: Arc::new(Statement::Change(change.clone())),
+        is_rewritten: true,
+        ..prepared.clone()
+    };
     let reply = Box::pin(super::run(session, &change.tree, &keyed, values.clone())).await?;
     if session.block.identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
         return Ok(reply);

@@ -3,23 +3,21 @@
 //! The statement is bound with the local catalog and takes no read barrier: its group takes one for all, and returns the
 //! statement if that catalog was too old.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use datafusion::common::ScalarValue;
-use hypertide_planner::query_task;
 use hypertide_runtime::Error;
-use hypertide_sql::{binder::statement::Part, parser::Statement};
+use hypertide_sql::binder::statement::Part;
 use hypertide_write::waits::LockTarget;
+use sqlparser::ast::Statement as Ast;
 use tokio::sync::watch;
 
-use super::{TableChange, check_rights, table_of};
+use super::{check_rights, part_programs::compile_parts, table_of};
 use crate::{
-    Session,
+    Prepared, Session,
     dml::update_delete::group_commit,
     session::{
         Frame,
-        frame::CatalogUse,
-        plan_query,
         point_changes::{PointOutcome, PointPlan},
     },
 };
@@ -34,17 +32,16 @@ const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
 /// `alone` until then.
 pub(super) async fn run(
     session: &mut Session,
-    statement: &Arc<Statement>,
+    ast: &Ast,
+    prepared: &Prepared,
     values: &[ScalarValue],
     alone: &mut Option<watch::Receiver<()>>,
 ) -> Result<Option<u64>, Error> {
     for _ in 0..BINDINGS_MAX {
         let snapshot = session.near_snapshot();
         let frame = session.frame_of(snapshot)?;
-        let planning = plan(frame.clone(), Arc::clone(statement), values.to_vec());
-        let work = Box::pin(async move { Ok(planning.await?) });
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
-        let Ok(Some(plan)) = query_task::on_query_threads(&frame.ctx, work).await else { break };
+        let Some(plan) = plan(session, &frame, ast, prepared, values).await else { break };
         let row = (plan.table.id, plan.key.clone());
         if let Some(statements) = session.engine.lone_rows.lone_statements(&row) {
             let ended = tokio::time::timeout(REGROUP_PATIENCE, statements.closed());
@@ -53,7 +50,7 @@ pub(super) async fn run(
                 break;
             }
         }
-        let is_update = plan.assigned.is_some();
+        let is_update = plan.program.assigned.is_some();
         match group_commit::commit(frame, plan).await {
             PointOutcome::Committed { rows, index } => {
                 session.changed_at(index);
@@ -74,27 +71,24 @@ pub(super) async fn run(
     Ok(None)
 }
 
-/// Binds and plans a statement. One task does both, since waking another thread takes as long as either step.
+/// Returns the program of a statement with its row.
 async fn plan(
-    frame: Frame,
-    statement: Arc<Statement>,
-    values: Vec<ScalarValue>,
-) -> Result<Option<PointPlan>, Error> {
-    let Statement::Change(change) = statement.as_ref() else {
-        unreachable!("only changes of rows commit in groups")
+    session: &Session,
+    frame: &Frame,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+) -> Option<PointPlan> {
+    let (compiled, loan) = session.borrow_change(frame, prepared, ast, compile_parts).await?;
+    let point = match (&compiled.bound.body, compiled.programs.as_slice()) {
+        (Part::Change(change), [only]) if check_rights(frame, change).is_ok() => {
+            only.point.clone().zip(table_of(frame, change).ok())
+        }
+        _ => None,
     };
-    let bound = plan_query::bind_change(&frame, &change.tree, frame.declared_parameters()).await?;
-    let ([], Part::Change(change)) = (bound.steps.as_slice(), &bound.body) else { return Ok(None) };
-    if frame.catalog_use() == CatalogUse::Content {
-        return Ok(None);
-    }
-    check_rights(&frame, change)?;
-    let target = TableChange {
-        frame: &frame,
-        table: table_of(&frame, change)?,
-        values: &values,
-        deadline: frame.deadline,
-        is_changed_already: false,
-    };
-    group_commit::plan(&target, change)
+    loan.give_back(compiled);
+    let (program, table) = point?;
+    let values = loan.literals.unwrap_or_else(|| values.to_vec());
+    let key = group_commit::compute_key(&table, &program, &frame.execution(&values)).await?;
+    Some(PointPlan { table, key, values, program })
 }

@@ -276,6 +276,7 @@ async fn run_nested(
         deadline: frame.deadline,
         literals: None,
         written: BTreeSet::new(),
+        programs: None,
     };
     Box::pin(running.run(session, writer, &mut bound.body)).await.map(drop)
 }

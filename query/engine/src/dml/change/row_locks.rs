@@ -14,6 +14,7 @@ use arrow::{
     compute::{cast, filter_record_batch},
     datatypes::{Int64Type, Schema},
 };
+use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
@@ -110,7 +111,9 @@ impl RunningStatement<'_> {
         // A second choice could leave out rows that the first has locked.
         read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
-            let (schema, candidates) = self.collect(query.first_candidates(read)).await?;
+            let with_count = [self.values, &[ScalarValue::Int64(read)]].concat();
+            let (schema, candidates) =
+                self.collect_source(&with_count, || query.first_candidates(read)).await?;
             let choices = self.choose_rows(writer, query, &candidates, needed).await?;
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
             match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)

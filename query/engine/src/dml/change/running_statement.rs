@@ -8,17 +8,17 @@ use hypertide_planner::catalog_function::state_use::StateUse;
 use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{
-    statement::{Action, BoundChange, Part},
+    statement::{Action, BoundChange, BoundStatement, Part},
     tree::BoundQuery,
 };
 use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 use sqlparser::ast::Values;
 
-use super::{ChangedRows, TableChange, explained, newer_rows, table_of};
+use super::{ChangedRows, TableChange, explained, newer_rows, row_by_row, table_of};
 use crate::{
-    Session,
+    Prepared, Session,
     dml::{insert, update_delete, update_delete::triggered_rows},
-    session::{Frame, plan_query},
+    session::{Frame, plan_query, statement_cache::changes::PartPrograms},
     triggers::{PlannedEvents, StatementTriggers, TriggerFiring},
 };
 
@@ -32,6 +32,8 @@ pub(super) struct RunningStatement<'a> {
     pub(super) literals: Option<&'a Values>,
     /// Tables that earlier parts wrote rows to.
     pub(super) written: BTreeSet<TableId>,
+    /// The programs of the running part.
+    pub(super) programs: Option<&'a PartPrograms>,
 }
 
 /// Result of a part of a statement.
@@ -41,12 +43,44 @@ pub(super) struct PartResult {
     pub(super) returned: Option<(SchemaRef, KeptRows)>,
 }
 
+impl PartResult {
+    /// Refuses other columns than the announced ones. Drivers then run the statement again, so this must precede the commit.
+    pub(super) fn check_columns(&self, prepared: &Prepared) -> Result<(), Error> {
+        match self.returned.as_ref().filter(|_| prepared.columns.is_some()) {
+            Some((schema, _)) => prepared.check_result(schema),
+            None => Ok(()),
+        }
+    }
+}
+
 impl<'a> RunningStatement<'a> {
+    /// Runs the steps of a statement, and then its body.
+    pub(super) async fn run_parts(
+        &mut self,
+        session: &mut Session,
+        writer: &mut Writer,
+        bound: &mut BoundStatement,
+        programs: &'a [PartPrograms],
+    ) -> Result<PartResult, Error> {
+        for (at, step) in bound.steps.iter_mut().enumerate() {
+            self.programs = programs.get(at);
+            let done = self.run(session, writer, &mut step.part).await?;
+            if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
+                if rows.count() > 1 {
+                    row_by_row::warn_of_finished_step(self.frame, &mut step.part, &mut bound.body)?;
+                }
+                rows.fill_table(table)?;
+            }
+        }
+        self.programs = programs.last();
+        self.run(session, writer, &mut bound.body).await
+    }
+
     pub(super) fn target_of(&self, change: &BoundChange) -> Result<TableChange<'a>, Error> {
-        let Self { frame, values, deadline, .. } = *self;
+        let Self { frame, values, deadline, programs, .. } = *self;
         let table = table_of(frame, change)?;
         let is_changed_already = self.written.contains(&table.id);
-        Ok(TableChange { frame, table, values, deadline, is_changed_already })
+        Ok(TableChange { frame, table, values, deadline, is_changed_already, programs })
     }
 
     pub(super) async fn run(
@@ -78,7 +112,7 @@ impl<'a> RunningStatement<'a> {
     }
 
     /// Compares an attempt of a part with the earlier ones, or notes it for a later one.
-    fn end_attempt(&self, writer: &mut Writer, part: &Part, is_done: bool) {
+    pub(super) fn end_attempt(&self, writer: &mut Writer, part: &Part, is_done: bool) {
         if self.triggers.is_in_action || (is_done && writer.lost_attempts().is_none()) {
             return;
         }
@@ -107,7 +141,7 @@ impl<'a> RunningStatement<'a> {
                     true => {
                         Box::pin(self.collect_with_calls(session, writer, query, demand)).await?
                     }
-                    false => self.collect(query.clone()).await?,
+                    false => self.collect_source(self.values, || query.clone()).await?,
                 };
                 let count = returned.1.count();
                 if session.current.demand.leaves_some_of(count)
@@ -150,6 +184,12 @@ impl<'a> RunningStatement<'a> {
                         Box::pin(self.collect_with_calls(session, writer, &returning.query, None))
                             .await?,
                     )
+                } else if let Some(rows) = self
+                    .frame
+                    .run_program(self.programs.and_then(|own| own.returning.as_ref()), self.values)
+                    .await
+                {
+                    Some(self.keep_rows(rows).await?)
                 } else {
                     let plan = target.plan(returning.query.clone()).await?;
                     Some(self.keep_rows(plan.execute_in_order(&self.frame.ctx).await?).await?)
@@ -157,6 +197,22 @@ impl<'a> RunningStatement<'a> {
             }
         };
         Ok(PartResult { count: changed.count, returned })
+    }
+
+    /// Like [`Self::collect`], for the source of the running part. Its program takes these parameters.
+    pub(super) async fn collect_source(
+        &self,
+        parameters: &[ScalarValue],
+        query: impl FnOnce() -> BoundQuery,
+    ) -> Result<(SchemaRef, KeptRows), Error> {
+        match self
+            .frame
+            .run_program(self.programs.and_then(|own| own.source.as_ref()), parameters)
+            .await
+        {
+            Some(rows) => self.keep_rows(rows).await,
+            None => self.collect(query()).await,
+        }
     }
 
     /// Runs a query and returns its columns and rows.

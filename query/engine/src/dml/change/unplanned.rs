@@ -13,7 +13,10 @@ use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_runtime::Error;
 use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 
-use super::{ChangedRows, PartResult, StatementTriggers, TableChange, finish, run_actions};
+use super::{
+    ChangedRows, PartResult, StatementTriggers, TableChange, finish, is_whole_transaction,
+    run_actions,
+};
 use crate::{
     Prepared, Reply, Session,
     dml::{
@@ -98,6 +101,7 @@ impl<'a> UnplannedInsert<'a> {
         };
         let mut writer = session.take_writer()?;
         writer.unconfirmed = leaves_barrier.then(|| Arc::clone(&self.image));
+        writer.statement.may_postpone = identified.is_none() && is_whole_transaction(session);
         let changed = if only_appends(&compiled) {
             if cells.uses_sequences() {
                 Box::pin(cells.take_sequence_values(session, &snapshot.image)).await?;
@@ -112,6 +116,8 @@ impl<'a> UnplannedInsert<'a> {
             result.returned = Some((Arc::clone(&query.columns), rows));
         }
         run_actions(session, &mut writer, StatementTriggers::default()).await?;
+        result.check_columns(self.prepared)?;
+        writer.end_postponed(session.deadline()).await?;
         finish(session, self.prepared, writer, result, identified).await.map(Some)
     }
 
@@ -141,13 +147,7 @@ impl<'a> UnplannedInsert<'a> {
         let frame = session.frame_of(Snapshot { own: writer.written(), ..snapshot })?;
         let policy = insert::compiled_policy(compiled)?;
         cells.take_sequence_values(session, &frame.snapshot.image).await?;
-        let change = TableChange {
-            frame: &frame,
-            table: Arc::clone(&compiled.table),
-            values: self.values,
-            deadline: frame.deadline,
-            is_changed_already: false,
-        };
+        let change = TableChange::new(&frame, Arc::clone(&compiled.table), self.values);
         let mut sink =
             InsertSink::new(&change, writer, policy.as_ref(), compiled.returning.is_some());
         sink.put(cells.into_rows()?, None).await?;

@@ -10,13 +10,18 @@ use datafusion::{
     common::{ScalarValue, TableReference},
     logical_expr::{Expr as Logical, LogicalPlanBuilder, lit, utils::conjunction},
 };
-use futures::{TryStreamExt as _, future::try_join_all};
+use futures::{
+    FutureExt as _, TryStreamExt as _,
+    future::{join_all, try_join_all},
+};
 use hypertide_meta::catalog::{Rule, Table};
-use hypertide_planner::{context::QueryContext, query_task, stored_table::StoredTable};
+use hypertide_planner::{
+    context::QueryContext, query_task, stored_table::StoredTable, table_lookup,
+};
 use hypertide_proto::schema::Key;
 use hypertide_runtime::{Error, metrics};
 use hypertide_sql::{
-    functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
+    functions::call::{comparison_keys, key_kernel},
     pg_types::pg_type::PgType,
 };
 use hypertide_write::writer::Writer;
@@ -55,8 +60,42 @@ pub(super) async fn existing(
         metrics::keys_checked("lookup");
         return Ok(found);
     }
+    let ctx = frame.ctx.with_written_rows(writer.written(), image);
+    if let Some(found) = look_up_keys(&ctx, keys, rows).boxed().await? {
+        metrics::keys_checked("lookup");
+        return Ok(found);
+    }
     metrics::keys_checked("query");
-    scan_for_keys(&frame.ctx.with_written_rows(writer.written(), image), keys, rows).await
+    scan_for_keys(&ctx, keys, rows).await
+}
+
+/// Like [`scan_for_keys`], without a plan; `None` if that is not possible.
+async fn look_up_keys(
+    ctx: &QueryContext,
+    keys: &TableKeys<'_>,
+    rows: &RecordBatch,
+) -> Result<Option<RecordBatch>, Error> {
+    let Some(lookups) = keys.lookups() else { return Ok(None) };
+    let table = keys.table;
+    let mut searches = Vec::with_capacity(lookups.by_key.len());
+    for (key, lookup) in table.columns.keys.iter().zip(&lookups.by_key) {
+        let elements = keys.elements_of(key, rows)?;
+        let Some(lookup) = lookup.as_ref().filter(|_| !elements.has_equal_nulls()) else {
+            return Ok(None);
+        };
+        searches.push(async move { lookup.find_listed(&elements.values, ctx).await });
+    }
+    let Some(found) = join_all(searches).await.into_iter().collect::<Option<Vec<_>>>() else {
+        return Ok(None);
+    };
+    let mut kept = Vec::new();
+    if found.iter().any(|batch| batch.num_rows() > 0) {
+        let wanted = WantedKeys::of(keys, rows)?;
+        for (number, batch) in found.iter().enumerate() {
+            kept.push(wanted.select_by(keys, &plain(table, batch)?, |first| first == number)?);
+        }
+    }
+    Ok(Some(concat_batches(&table.columns.to_arrow(), &kept)?))
 }
 
 /// Warns if the running statement has already inserted, changed or deleted a row with the key of one of these. PostgreSQL runs the
@@ -168,10 +207,7 @@ fn comparable(
     if key_kernel(pg_type).is_none() {
         return Ok((column, Arc::clone(values)));
     }
-    // No key depends on the session.
-    let calls = KernelCalls { style: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
-    let key = calls.comparable(TypedExpr { expr: column, pg_type })?;
-    Ok((key, comparison_keys(values, pg_type)?))
+    Ok((table_lookup::comparable(column, pg_type)?, comparison_keys(values, pg_type)?))
 }
 
 /// Returns a filter that all rows with one of these keys pass. Where possible it consists of conditions that a scan can test, so that

@@ -8,6 +8,7 @@ use arrow::{
 };
 use datafusion::logical_expr::{Expr, ident};
 use hypertide_meta::catalog::Table;
+use hypertide_planner::table_lookup::{TableLookup, comparable};
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::{
     Error,
@@ -20,14 +21,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::session::{
     Frame,
-    compiled::{KeyProgram, KeyPrograms},
+    compiled::{KeyLookups, KeyProgram, KeyPrograms},
 };
 
 /// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
 pub(super) type Values = Vec<Option<Box<[u8]>>>;
 
 /// The keys of a table, with their expressions ready to run. All rows must have exactly the table's columns.
-pub(super) struct TableKeys<'a> {
+pub(crate) struct TableKeys<'a> {
     pub(super) table: &'a Table,
     frame: &'a Frame,
     programs: Arc<KeyPrograms>,
@@ -43,7 +44,7 @@ pub(super) struct KeyElements {
 
 impl<'a> TableKeys<'a> {
     /// Prepares the keys. Costs nothing unless one of them is computed.
-    pub(super) async fn new(frame: &'a Frame, table: &'a Table) -> Result<Self, Error> {
+    pub(crate) async fn new(frame: &'a Frame, table: &'a Table) -> Result<Self, Error> {
         let programs = match table.columns.keys.iter().all(Key::is_total) {
             true => Arc::default(),
             false => Box::pin(KeyPrograms::compile(frame, table)).await?,
@@ -82,6 +83,39 @@ impl<'a> TableKeys<'a> {
         };
         let mut all = program.scanned.iter().cloned();
         (all.next(), all.collect())
+    }
+
+    /// Returns the lookups by the keys; `None` if only queries can search for them.
+    pub(crate) fn lookups(&self) -> Option<Arc<KeyLookups>> {
+        let Self { table, frame, programs } = self;
+        if table.hypertable().is_some()
+            || programs.use_catalog
+            || !frame.ctx.statement().caches_plans
+        {
+            return None;
+        }
+        let cache = &frame.engine.compiled.lookups;
+        let name = (table.id, frame.text_style().to_string());
+        if let Some(known) = cache.get(&name).filter(|known| known.table == **table) {
+            return Some(known);
+        }
+        let none = RecordBatch::new_empty(table.columns.to_arrow());
+        let lookup = |key: &Key| {
+            let types = match self.program_of(key) {
+                Some(program) => program.types.iter().skip(1).copied().collect(),
+                None => Vec::from_iter(
+                    self.elements_of(key, &none).ok()?.values.iter().map(|own| own.1),
+                ),
+            };
+            // An element of a partial key is NULL where the condition fails.
+            let elements = self.expressions_of(key).1.into_iter().zip(types);
+            let keys = elements.map(|(element, pg_type)| comparable(element, pg_type).ok());
+            TableLookup::of_rows(table, &keys.collect::<Option<Vec<_>>>()?, &frame.ctx)
+        };
+        let by_key = table.columns.keys.iter().map(lookup).collect();
+        let lookups = Arc::new(KeyLookups { table: Table::clone(table), by_key });
+        cache.insert(name, Arc::clone(&lookups));
+        Some(lookups)
     }
 
     /// Encodes the values of a key.
@@ -155,6 +189,11 @@ impl<'a> TableKeys<'a> {
 }
 
 impl KeyElements {
+    /// Returns true if a NULL in these rows may equal another one.
+    pub(super) fn has_equal_nulls(&self) -> bool {
+        self.nulls_not_distinct && self.values.iter().any(|(array, _)| array.null_count() > 0)
+    }
+
     fn may_conflict(&self, row: usize) -> bool {
         self.indexed.as_ref().is_none_or(|indexed| indexed.value(row))
             && (self.nulls_not_distinct || self.values.iter().all(|(array, _)| array.is_valid(row)))

@@ -1,4 +1,4 @@
-//! Group commit of single-row changes: concurrent statements such as `UPDATE t SET n = n + 1 WHERE id = 7` share one scan,
+//! Group commit of single-row changes: concurrent statements such as `UPDATE t SET n = n + 1 WHERE id = 7` share one lookup,
 //! one round of fsyncs and one commit record.
 //!
 //! ```text
@@ -20,21 +20,34 @@ mod tests;
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
-use arrow::{array::RecordBatch, compute::concat_batches};
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    compute::{cast, concat_batches},
+    datatypes::DataType,
+};
 use datafusion::{
     common::{Column, ScalarValue, TableReference},
+    execution::SendableRecordBatchStream,
     logical_expr::{Expr, LogicalPlanBuilder, lit},
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::{
-    compiled_expression::CompiledQuery, query_task, stored_table::StoredTable,
+    compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
+    query_task,
+    reusable_query::single_batch,
+    row_program::fixed_value,
+    stored_table::StoredTable,
 };
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, metrics};
 use hypertide_sql::{
-    binder::statement::{Action, BoundChange},
-    lower::lower_per_row,
+    binder::{
+        statement::{Action, BoundChange},
+        tree::Relation,
+    },
+    functions::{call::key_kernel, io::relabeled},
+    pg_types::pg_type::PgType,
 };
 use hypertide_write::{
     commit_guard::CommitGuard,
@@ -46,11 +59,10 @@ use tokio::sync::oneshot;
 
 use super::{matched_rows::Matched, new_versions, tombstones};
 use crate::{
-    dml::{change::TableChange, unique_keys},
+    dml::unique_keys::{self, TableKeys},
     session::{
         Frame,
-        plan_query::lowering_environment,
-        point_changes::{PointChange, PointOutcome, PointPlan},
+        point_changes::{PointChange, PointOutcome, PointPlan, PointProgram},
         write_needs::WriteNeeds,
     },
 };
@@ -62,19 +74,15 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
-/// Returns true if changes of a table may commit in groups. [`plan`] excludes those that concern a foreign key.
+/// Returns true if changes of a table may commit in groups. [`compile`] excludes those that concern a foreign key.
 pub(crate) fn takes_table(table: &Table) -> bool {
     let WriteNeeds { routing, row_rules, triggers, unique_keys: _, foreign_keys: _ } =
         WriteNeeds::of(table);
     !routing && !row_rules && !triggers && table.columns.keys.iter().any(|key| key.primary)
 }
 
-/// Plans a change as part of a group; `None` unless it has the form for that.
-pub(crate) fn plan(
-    target: &TableChange<'_>,
-    change: &BoundChange,
-) -> Result<Option<PointPlan>, Error> {
-    let TableChange { frame, table, values, .. } = target;
+/// Compiles a change for groups; `None` unless it has the form for that.
+pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Option<PointProgram> {
     let (matching, assigned) = match &change.action {
         Action::Update(rows)
             if !unique_keys::sets_key(table, &rows.assigned)
@@ -83,27 +91,62 @@ pub(crate) fn plan(
             (rows, Some(rows.assigned.clone()))
         }
         Action::Delete(rows) if !table.is_referenced() => (rows, None),
-        _ => return Ok(None),
+        _ => return None,
     };
-    let positions = key_positions(table);
-    let names_key = positions.iter().all(|at| matching.deciding.contains(at));
-    if !takes_table(table) || !names_key || matching.counts_identical || change.returning.is_some()
-    {
-        return Ok(None);
+    if !takes_table(table) || matching.counts_identical || change.returning.is_some() {
+        return None;
     }
-    let all: Vec<usize> = (0..table.columns.columns.len()).collect();
-    let lowered = lower_per_row(&matching.rows(&all), &lowering_environment(frame, values))?;
-    let Some(lowered) = lowered else { return Ok(None) };
-    let key = positions.iter().map(|at| {
-        let column = table.columns.columns.get(*at).expect("it is a column's position");
-        let value = lowered.fixed_value(*at)?;
-        // Equal floats may have different bits.
-        let own = column.column_type.to_arrow();
-        (value.data_type() == own && !own.is_floating() && !value.is_null()).then_some(value)
+    let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
+    let filtered = match &query.relation {
+        Relation::Map { input, .. } => input,
+        other => other,
+    };
+    let Relation::Filter { conditions, .. } = filtered else { return None };
+    let style = frame.text_style();
+    let key = key_positions(table).into_iter().map(|at| {
+        let column = query.output.get(at).expect("it is a column's position");
+        let value = fixed_value(conditions, column.id)?;
+        CompiledExpression::new(value, None, style, &frame.ctx).ok()?
     });
-    let Some(key) = key.collect() else { return Ok(None) };
-    let program = CompiledQuery::of_planned(lowered, &frame.ctx)?;
-    Ok(Some(PointPlan { table: Arc::clone(table), key, program, assigned }))
+    let key = key.collect::<Option<_>>()?;
+    Some(PointProgram {
+        key,
+        query: CompiledQuery::new(&query, style, &frame.ctx).ok()??,
+        assigned,
+    })
+}
+
+/// Returns the row that a statement changes, in the types of the table; `None` if other values may be equal to these.
+pub(crate) async fn compute_key(
+    table: &Table,
+    program: &PointProgram,
+    execution: &ExecutionValues<'_>,
+) -> Option<Vec<ScalarValue>> {
+    let mut key = Vec::with_capacity(program.key.len());
+    for (at, value) in key_positions(table).into_iter().zip(&program.key) {
+        let column_type =
+            table.columns.columns.get(at).expect("it is a column's position").column_type;
+        let own = column_type.to_arrow();
+        let parameter = |at| Ok(execution.parameter(at)?.to_array()?);
+        let mut values = value.evaluate(1, &[], parameter, execution).await.ok()?;
+        if own.is_signed_integer() || own.is_decimal() {
+            values = convert_numbers(&values, &own)?;
+        }
+        let has_one_form = own.is_decimal()
+            || (!own.is_floating() && key_kernel(PgType::of_column(column_type)).is_none());
+        let value = ScalarValue::try_from_array(&values, 0).ok()?;
+        key.push((has_one_form && value.data_type() == own && !value.is_null()).then_some(value)?);
+    }
+    Some(key)
+}
+
+/// Converts numbers. One that is rounded finds a row that the condition of its statement then rejects.
+fn convert_numbers(values: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> {
+    if data_type.is_decimal() {
+        relabeled(values, data_type).ok()
+    } else {
+        cast(values, data_type).ok()
+    }
 }
 
 fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {
@@ -127,12 +170,10 @@ pub(crate) async fn commit(frame: Frame, plan: PointPlan) -> PointOutcome {
     })
 }
 
-/// Returns the positions of the primary key's columns in ascending order; none if there is no such key.
+/// Returns the positions of the primary key's columns in the order of the key.
 fn key_positions(table: &Table) -> Vec<usize> {
     let primary = table.columns.keys.iter().find(|key| key.primary);
-    let mut positions = primary.map(|key| table.columns.key_positions(key)).unwrap_or_default();
-    positions.sort_unstable();
-    positions
+    primary.map(|key| table.columns.key_positions(key)).unwrap_or_default()
 }
 
 impl GroupedCommit for PointChange {
@@ -194,6 +235,41 @@ async fn attempt(group: &mut Vec<PointChange>) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns at least the rows that a group names; `None` if that needs a plan.
+async fn look_up_rows(
+    frame: &Frame,
+    table: &Table,
+    group: &[PointChange],
+) -> Result<Option<RecordBatch>, Error> {
+    let Some(lookups) = TableKeys::new(frame, table).await?.lookups() else { return Ok(None) };
+    let primary = table.columns.keys.iter().zip(&lookups.by_key).find(|(key, _)| key.primary);
+    let Some((_, Some(lookup))) = primary else { return Ok(None) };
+    let mut values = Vec::new();
+    for (part, at) in key_positions(table).into_iter().enumerate() {
+        let column = table.columns.columns.get(at).expect("it is a column's position");
+        let own = group.iter().filter_map(|change| change.plan.key.get(part)).cloned();
+        values.push((ScalarValue::iter_to_array(own)?, PgType::of_column(column.column_type)));
+    }
+    Ok(lookup.find_listed(&values, &frame.ctx).await)
+}
+
+async fn scan_rows(
+    frame: &Frame,
+    table: &Table,
+    group: &[PointChange],
+) -> Result<SendableRecordBatchStream, Error> {
+    let positions = key_positions(table);
+    let source = Arc::clone(&StoredTable::definition(table).source);
+    let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
+    let conditions = positions.iter().enumerate().map(|(part, at)| {
+        let column = table.columns.columns.get(*at).expect("it is a column's position");
+        let values = group.iter().filter_map(|change| change.plan.key.get(part)).cloned().map(lit);
+        Expr::Column(Column::from_name(&column.name)).in_list(values.collect(), false)
+    });
+    let plan = scan.filter(conditions.reduce(Expr::and).expect("a key has columns"))?.build()?;
+    query_task::execute(&frame.ctx, plan).await
+}
+
 /// The rows that the statements of a group name, by their keys.
 struct GroupRows(HashMap<Vec<ScalarValue>, RowVersions>);
 
@@ -209,18 +285,10 @@ struct RowVersions {
 impl GroupRows {
     async fn read(frame: &Frame, table: &Table, group: &[PointChange]) -> Result<Self, Error> {
         let positions = key_positions(table);
-        let source = Arc::clone(&StoredTable::definition(table).source);
-        let scan =
-            LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
-        let conditions = positions.iter().enumerate().map(|(part, at)| {
-            let column = table.columns.columns.get(*at).expect("it is a column's position");
-            let values =
-                group.iter().filter_map(|change| change.plan.key.get(part)).cloned().map(lit);
-            Expr::Column(Column::from_name(&column.name)).in_list(values.collect(), false)
-        });
-        let plan =
-            scan.filter(conditions.reduce(Expr::and).expect("a key has columns"))?.build()?;
-        let mut batches = query_task::execute(&frame.ctx, plan).await?;
+        let mut batches = match look_up_rows(frame, table, group).await? {
+            Some(rows) => single_batch(rows),
+            None => scan_rows(frame, table, group).await?,
+        };
         let mut rows = HashMap::new();
         while let Some(batch) = batches.try_next().await? {
             for row in 0..batch.num_rows() {
@@ -242,13 +310,15 @@ impl GroupRows {
 
     /// Applies a statement and returns the number of rows that it changes. After an error, nothing has changed.
     fn apply(&mut self, change: &PointChange) -> Result<u64, Error> {
-        let PointPlan { table, key, program, assigned } = &change.plan;
+        let PointPlan { table, key, values, program } = &change.plan;
         let Some(row) = self.0.get_mut(key) else { return Ok(0) };
         let Some(current) = &row.current else { return Ok(0) };
-        let Some(matched) = program.run_here(current.clone(), &change.frame.execution(&[]))? else {
+        let Some(matched) =
+            program.query.run_here(current.clone(), &change.frame.execution(values))?
+        else {
             return Ok(0);
         };
-        row.current = match assigned {
+        row.current = match &program.assigned {
             None => None,
             Some(assigned) => {
                 let new = new_versions(table, &matched, assigned, change.frame.zone)?;
@@ -274,7 +344,9 @@ impl GroupRows {
         let schema = table.columns.to_arrow();
         let old = concat_batches(&schema, changed.iter().map(|row| &row.read))?;
         let new = concat_batches(&schema, changed.iter().filter_map(|row| row.current.as_ref()))?;
-        let old = Matched::by(&old, key_positions(table));
+        let mut by = key_positions(table);
+        by.sort_unstable();
+        let old = Matched::by(&old, by);
         let tombstones = tombstones::taking(frame, table, &old).await?;
         writer.replace(table, tombstones, &[new], frame.deadline).await
     }

@@ -73,7 +73,18 @@ impl<'a> Reading<'a> {
 
     /// Reads each matching row once.
     pub(super) async fn rows(&self) -> Result<MatchedStream, Error> {
-        let rows = read_rows(self.change, self.matching.rows(&self.columns), &self.columns).await?;
+        let TableChange { frame, table, values, programs, .. } = self.change;
+        let programs = programs.filter(|own| own.columns == self.columns);
+        let rows =
+            match frame.run_program(programs.and_then(|own| own.source.as_ref()), values).await {
+                Some(rows) => {
+                    measure_rows(frame, stream_in_types_of(table, self.columns.clone(), rows))
+                        .await?
+                }
+                None => {
+                    read_rows(self.change, self.matching.rows(&self.columns), &self.columns).await?
+                }
+            };
         Ok(self.identical.count(match self.matching.has_row_ids {
             true => Box::pin(row_ids::keep_first(self.change.frame, rows)).await?,
             false => rows,

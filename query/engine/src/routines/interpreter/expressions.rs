@@ -137,8 +137,10 @@ impl Interpreter<'_> {
         let statement = match positional {
             Some(text) => self.parse_with(text, parameters)?,
             None => Prepared {
-                // The statement cache knows a query by its text, whose meaning depends on the variables.
-                sql: match matches!(*sql.statement, Statement::Query(_)) && !shapes.is_empty() {
+                // The statement cache knows a statement by its text, whose meaning depends on the variables.
+                sql: match matches!(*sql.statement, Statement::Query(_) | Statement::Change(_))
+                    && !shapes.is_empty()
+                {
                     true => {
                         let meaning =
                             xxh3_128(format!("{:?}", (&sql.uses, shapes, conflict)).as_bytes());
@@ -151,6 +153,7 @@ impl Interpreter<'_> {
                 parameter_domains: Vec::new(),
                 plans: None,
                 literals: None,
+                is_rewritten: false,
                 has_warned_of_modifier: Arc::default(),
                 statement: Arc::clone(&sql.statement),
                 listed: None,

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use datafusion::{
-    common::tree_node::{Transformed, TreeNode as _},
-    logical_expr::{Expr, ident},
-};
+use datafusion::logical_expr::Expr;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::compiled_expression::CompiledQuery;
+use hypertide_planner::{compiled_expression::CompiledQuery, table_lookup::TableLookup};
 use hypertide_proto::schema::{Key, TableSchema};
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{statement::RowRule, tree::Relation},
-    lower::{ExpressionInput, OpenExpression, lower_per_row},
+    lower::lower_per_row,
     parser::parse_expression,
     pg_types::pg_type::PgType,
 };
@@ -26,6 +23,17 @@ pub(crate) struct KeyPrograms {
     pub(crate) all: Vec<KeyProgram>,
     /// The definition that they belong to.
     columns: Option<TableSchema>,
+    /// True if they depend on types or routines of users, which change without the table. A call belongs to its session.
+    pub(crate) use_catalog: bool,
+}
+
+/// The lookups of a table's rows by each of its unique keys.
+#[derive(Debug)]
+pub(crate) struct KeyLookups {
+    /// The definition that they belong to.
+    pub(crate) table: Table,
+    /// `None` for a key whose values data nodes cannot test.
+    pub(crate) by_key: Vec<Option<TableLookup>>,
 }
 
 /// The expressions of a key: its condition, and then its elements.
@@ -52,9 +60,9 @@ impl KeyPrograms {
         for key in table.columns.keys.iter().filter(|key| !key.is_total()) {
             all.push(KeyProgram::new(&own, table, key).await?);
         }
-        let programs = Arc::new(Self { all, columns: Some(table.columns.clone()) });
-        // Types and routines of users change without the table, and a call of a routine belongs to its session.
-        if let Some(cache) = cache.filter(|_| own.catalog_use() == CatalogUse::None) {
+        let use_catalog = own.catalog_use() != CatalogUse::None;
+        let programs = Arc::new(Self { all, columns: Some(table.columns.clone()), use_catalog });
+        if let Some(cache) = cache.filter(|_| !use_catalog) {
             cache.insert(name, Arc::clone(&programs));
         }
         Ok(programs)
@@ -74,30 +82,14 @@ impl KeyProgram {
         }
         let lowered = lower_per_row(&query, &plan_query::lowering_environment(frame, &[]))?;
         let lowered = lowered.expect("rules have no subqueries");
+        let names: Vec<&str> =
+            table.columns.columns.iter().map(|column| column.name.as_str()).collect();
+        let scanned = lowered.outputs.iter().map(|output| output.with_column_names(&names));
         Ok(Self {
             key: key.clone(),
-            scanned: lowered
-                .outputs
-                .iter()
-                .map(|output| over_table(table, output))
-                .collect::<Result<_, _>>()?,
+            scanned: scanned.collect::<Option<_>>().expect("they read only columns"),
             program: CompiledQuery::of_planned(lowered, &frame.ctx)?,
             types: query.output.iter().map(|column| column.pg_type).collect(),
         })
     }
-}
-
-/// Returns an expression with the names of the table's columns.
-fn over_table(table: &Table, open: &OpenExpression) -> Result<Expr, Error> {
-    let rename = |part: Expr| {
-        let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
-        let input = open.inputs.get(open.schema.index_of_column(column)?);
-        let Some(ExpressionInput::Column(at)) = input else {
-            unreachable!("it reads only columns")
-        };
-        Ok(Transformed::yes(ident(
-            &table.columns.columns.get(*at).expect("it is a column's position").name,
-        )))
-    };
-    Ok(open.expr.clone().transform_up(rename)?.data)
 }

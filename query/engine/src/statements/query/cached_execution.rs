@@ -6,15 +6,20 @@
 use std::{
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering},
+    task::Poll,
 };
 
+use arrow::array::RecordBatch;
 use datafusion::{
     common::ScalarValue, execution::SendableRecordBatchStream,
     physical_plan::stream::RecordBatchStreamAdapter,
 };
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _, future::try_join};
 use hypertide_distributed::Snapshot;
-use hypertide_planner::reusable_query::{ReusableQuery, ReusableScan, single_batch};
+use hypertide_planner::{
+    reusable_query::{ReusableQuery, ReusableScan, single_batch},
+    row_program::RowProgram,
+};
 use hypertide_runtime::Error;
 use hypertide_sql::pg_types::pg_type::PgType;
 use sqlparser::ast::Statement as Ast;
@@ -30,27 +35,37 @@ use crate::{
 };
 
 /// The rows of a query; `None` if it must be planned.
-type CachedRows = Result<Option<SendableRecordBatchStream>, Error>;
+type CachedRows = Result<Option<StartedRows>, Error>;
+
+enum StartedRows {
+    /// The result of a program.
+    Whole(RecordBatch),
+    Scanned(SendableRecordBatchStream),
+}
 
 /// Runs a query if the cache has it.
 pub(super) async fn run(
     session: &mut Session,
     prepared: &Prepared,
     values: &[ScalarValue],
-) -> CachedRows {
+) -> Result<Option<SendableRecordBatchStream>, Error> {
     let Some(hit) = session.cached_statement(prepared) else { return Ok(None) };
     match &hit.entry.query {
         Some(ReusableQuery::Constant(row)) => Ok(Some(single_batch(row.clone()))),
-        Some(ReusableQuery::Scan(scan)) => {
+        Some(ReusableQuery::Tables(program, scan)) => {
             let execution = CachedExecution {
                 cached: &hit.entry,
-                scan,
+                program: program.as_deref(),
+                scan: scan.as_ref(),
                 values: hit.literals.as_deref().unwrap_or(values),
             };
             let (frame, rows) = Box::pin(execution.run(session)).await?;
             let query = Arc::clone(&prepared.statement);
-            Ok(rows?.map(|rows| {
-                StaleSnapshotRetry::new(session, &frame, query, values.to_vec()).guard(rows)
+            Ok(rows?.map(|rows| match rows {
+                StartedRows::Whole(rows) => single_batch(rows),
+                StartedRows::Scanned(rows) => {
+                    StaleSnapshotRetry::new(session, &frame, query, values.to_vec()).guard(rows)
+                }
             }))
         }
         None => Ok(None),
@@ -66,20 +81,24 @@ pub(crate) fn describe_cached(
     hints: &[Option<PgType>],
 ) -> Option<Description> {
     let StatementHit { entry, literals } = session.cached_text(sql, ast, hints.to_vec())?;
-    let Some(ReusableQuery::Scan(scan)) = &entry.query else { return None };
+    let Some(ReusableQuery::Tables(program, scan)) = &entry.query else { return None };
     let parameters = match literals {
-        Some(values) => {
-            scan.lower_conditions(&lowering_environment(frame, &values)).map(|_| Vec::new())?
-        }
+        Some(values) => scan
+            .as_ref()?
+            .lower_conditions(&lowering_environment(frame, &values))
+            .map(|_| Vec::new())?,
         None => entry.parameters.clone(),
     };
-    Some((parameters, Some(Arc::clone(&scan.columns))))
+    let columns =
+        scan.as_ref().map(|own| &own.columns).or(program.as_ref().map(|own| &own.columns));
+    Some((parameters, columns.cloned()))
 }
 
-/// A cached scan with the values of its parameters.
+/// A cached query with the values of its parameters.
 struct CachedExecution<'a> {
     cached: &'a CachedStatement,
-    scan: &'a ReusableScan,
+    program: Option<&'a RowProgram>,
+    scan: Option<&'a ReusableScan>,
     values: &'a [ScalarValue],
 }
 
@@ -97,10 +116,10 @@ impl CachedExecution<'_> {
             false => None,
         };
         let (snapshot, early) = match early {
-            Some(frame) => match self.start(&frame).await {
+            Some(frame) => match self.start_beside_barrier(session, &frame).await? {
                 // The planned query takes a barrier of its own.
-                Ok(None) => return Ok((frame, Ok(None))),
-                mut rows => (barrier_beside(session, &mut rows).await?, Some((frame, rows))),
+                None => return Ok((frame, Ok(None))),
+                Some((snapshot, rows)) => (snapshot, Some((frame, rows))),
             },
             None => (session.snapshot().await?, None),
         };
@@ -116,18 +135,41 @@ impl CachedExecution<'_> {
         Ok((frame, rows))
     }
 
+    /// Returns the statement's snapshot, and the rows in the frame; `None` if it is clear at once that they need a plan.
+    async fn start_beside_barrier(
+        &self,
+        session: &mut Session,
+        frame: &Frame,
+    ) -> Result<Option<(Snapshot, CachedRows)>, Error> {
+        let mut starting = pin!(self.start(frame));
+        Ok(match futures::poll!(&mut starting) {
+            Poll::Ready(Ok(None)) => None,
+            Poll::Ready(mut rows) => Some((barrier_beside(session, &mut rows).await?, rows)),
+            Poll::Pending => Some(try_join(session.snapshot(), starting.map(Ok)).await?),
+        })
+    }
+
     async fn start(&self, frame: &Frame) -> CachedRows {
         if !self.cached.is_valid_in(&frame.snapshot.image.catalog) {
             return Ok(None);
         }
-        self.scan.execute(&lowering_environment(frame, self.values), &frame.ctx).await
+        if let Some(program) = self.program
+            && let Some(rows) = program.run(&frame.execution(self.values), &frame.ctx).await
+        {
+            return Ok(Some(StartedRows::Whole(rows)));
+        }
+        let Some(scan) = self.scan else { return Ok(None) };
+        let rows = scan.execute(&lowering_environment(frame, self.values), &frame.ctx).await?;
+        Ok(rows.map(StartedRows::Scanned))
     }
 }
 
 /// Takes the snapshot of a statement, and meanwhile lets a query work on its first rows.
 async fn barrier_beside(session: &mut Session, rows: &mut CachedRows) -> Result<Snapshot, Error> {
     let mut barrier = pin!(session.snapshot());
-    let Some(stream) = rows.as_mut().ok().and_then(Option::take) else { return barrier.await };
+    let is_scan = |rows: &mut StartedRows| matches!(rows, StartedRows::Scanned(_));
+    let scanned = rows.as_mut().ok().and_then(|rows| rows.take_if(is_scan));
+    let Some(StartedRows::Scanned(stream)) = scanned else { return barrier.await };
     let schema = stream.schema();
     let mut stream = stream.peekable();
     let first_rows = Pin::new(&mut stream).peek();
@@ -136,6 +178,6 @@ async fn barrier_beside(session: &mut Session, rows: &mut CachedRows) -> Result<
         _ = first_rows => barrier.await,
         snapshot = &mut barrier => snapshot,
     };
-    *rows = Ok(Some(Box::pin(RecordBatchStreamAdapter::new(schema, stream))));
+    *rows = Ok(Some(StartedRows::Scanned(Box::pin(RecordBatchStreamAdapter::new(schema, stream)))));
     snapshot
 }

@@ -107,7 +107,13 @@ impl Explain {
             .current
             .explained
             .replace((Arc::downgrade(&statement), Arc::downgrade(&recorder)));
-        let inner = Prepared { statement, columns: None, listed: None, ..prepared.clone() };
+        let inner = Prepared {
+            statement,
+            columns: None,
+            listed: None,
+            is_rewritten: true,
+            ..prepared.clone()
+        };
         let reply = Box::pin(run::run(session, &inner, values)).await;
         session.current.explained = outer;
         if let Reply::Rows { mut stream, .. } = reply? {

@@ -119,6 +119,20 @@ impl Fragments for Troubled {
         };
         Ok(Response::new(replies))
     }
+
+    async fn look_up(
+        &self,
+        request: Request<ExecuteRequest>,
+    ) -> Result<Response<ExecuteReply>, Status> {
+        let trouble = *self.trouble.lock().expect("nobody panicked");
+        match trouble {
+            Trouble::None => {}
+            Trouble::Break { .. } => return Err(Status::unavailable("it broke")),
+            Trouble::Late { by } => tokio::time::sleep(by).await,
+            Trouble::Silence { .. } => std::future::pending().await,
+        }
+        self.fragments.look_up(request).await
+    }
 }
 
 /// A data node with its server.

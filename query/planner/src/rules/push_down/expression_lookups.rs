@@ -49,7 +49,8 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     with_inputs(&node, vec![Arc::new(scan)])
 }
 
-fn lookup_of(
+/// Returns the lookup of a test on an expression over the columns of a scan; `None` if no index serves it.
+pub(crate) fn lookup_of(
     operand: &PhysicalExprRef,
     test: Test,
     spec: &ScanSpec,

@@ -264,7 +264,7 @@ pub(crate) fn with_scan(
 }
 
 /// Returns true if the store can read a column of this type in sorted order.
-fn gives_order(column_type: ColumnType) -> bool {
+pub(crate) fn gives_order(column_type: ColumnType) -> bool {
     use ColumnType::{BigInt, Date, Integer, Numeric, SmallInt, Timestamp, TimestampTz};
     matches!(
         column_type.without_precision(),

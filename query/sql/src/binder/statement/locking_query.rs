@@ -50,6 +50,12 @@ impl LockingQuery {
     /// Returns the query for the first `count` matching rows in their order, or for all.
     #[must_use]
     pub fn first_candidates(&self, count: Option<i64>) -> BoundQuery {
+        self.candidates_up_to(count.map(|_| ScalarKind::Constant(ScalarValue::Int64(count))))
+    }
+
+    /// Like [`Self::first_candidates`], for an expression of type bigint.
+    #[must_use]
+    pub fn candidates_up_to(&self, count: Option<ScalarKind>) -> BoundQuery {
         let mut query = self.candidates.clone();
         let mut limit = match query.relation {
             Relation::Limit(limit) if limit.skip.is_none() && limit.fetch.is_none() => limit,
@@ -62,8 +68,7 @@ impl LockingQuery {
                 with_ties: false,
             }),
         };
-        let kind = ScalarKind::Constant(ScalarValue::Int64(count));
-        limit.fetch = count.map(|_| Scalar { kind, pg_type: PgType::INT8 });
+        limit.fetch = count.map(|kind| Scalar { kind, pg_type: PgType::INT8 });
         query.relation = Relation::Limit(limit);
         query
     }

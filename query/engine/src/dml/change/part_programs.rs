@@ -1,0 +1,71 @@
+//! Compiles the queries of a change into programs, for the [statement cache](crate::session::statement_cache::changes).
+
+use std::sync::Arc;
+
+use hypertide_planner::row_program::RowProgram;
+use hypertide_sql::{
+    binder::{
+        statement::{Action, BoundChange, BoundStatement, Part},
+        tree::{BoundQuery, ScalarKind},
+    },
+    pg_types::pg_type::PgType,
+};
+
+use super::table_of;
+use crate::{
+    dml::update_delete::{group_commit, matched_rows::columns_to_delete_by},
+    session::{Frame, statement_cache::changes::PartPrograms},
+};
+
+/// Returns the programs of each part.
+pub(crate) fn compile_parts(frame: &Frame, bound: &BoundStatement) -> Vec<PartPrograms> {
+    let parameters = &bound.parameters;
+    let compile_part = |part: &Part| match part {
+        Part::Query(query) => {
+            PartPrograms { source: compile(frame, query, parameters), ..PartPrograms::default() }
+        }
+        Part::Lock(query) => {
+            let candidates = query.candidates_up_to(Some(ScalarKind::Parameter(parameters.len())));
+            let with_count = [parameters.as_slice(), &[PgType::INT8]].concat();
+            PartPrograms {
+                source: compile(frame, &candidates, &with_count),
+                ..PartPrograms::default()
+            }
+        }
+        Part::Change(change) => compile_change(frame, change, parameters).unwrap_or_default(),
+    };
+    bound.parts().map(compile_part).collect()
+}
+
+fn compile_change(
+    frame: &Frame,
+    change: &BoundChange,
+    parameters: &[PgType],
+) -> Option<PartPrograms> {
+    let table = table_of(frame, change).ok()?;
+    let columns = match &change.action {
+        Action::Delete(rows) if change.returning.is_none() && table.triggers.is_empty() => {
+            columns_to_delete_by(&table, rows).ok()?
+        }
+        _ => Vec::from_iter(0..table.columns.columns.len()),
+    };
+    let source = match &change.action {
+        Action::Insert(insertion) => {
+            insertion.rows.as_ref().and_then(|rows| compile(frame, rows, parameters))
+        }
+        Action::Update(rows) | Action::Delete(rows) => {
+            compile(frame, &rows.rows(&columns), parameters)
+        }
+        Action::Merge(_) => None,
+    };
+    Some(PartPrograms {
+        source,
+        columns,
+        returning: change.returning.as_ref().and_then(|own| compile(frame, &own.query, parameters)),
+        point: group_commit::compile(frame, &table, change).map(Arc::new),
+    })
+}
+
+fn compile(frame: &Frame, query: &BoundQuery, parameters: &[PgType]) -> Option<RowProgram> {
+    RowProgram::new(query, parameters, frame.text_style(), &frame.ctx)
+}

@@ -1,0 +1,223 @@
+//! Tests that row programs and compiled changes have the answers and effects of plans.
+
+use hypertide_planner::reusable_query::ReusableQuery;
+use hypertide_sql::parser::Statement;
+
+use super::TwinSessions;
+use crate::{Session, dml::change::part_programs::compile_parts};
+
+/// Each session has these tables in a schema of its own.
+const TABLES: [&str; 6] = [
+    "CREATE TABLE c (id int PRIMARY KEY, mail varchar(8), code char(4), price numeric(6, 2), born date, ok bool, pause interval hour)",
+    "CREATE UNIQUE INDEX ON c (lower(mail))",
+    "INSERT INTO c SELECT n, nullif('M' || n, 'M9'), n % 5, n % 4 + 0.5, date '2020-01-01' + nullif(n % 7, 0), n % 3 = 0 FROM generate_series(1, 40) n",
+    "CREATE TABLE o (id bigint PRIMARY KEY, customer smallint, total float8, password text)",
+    "INSERT INTO o SELECT n, nullif(n * 7 % 50, 0), n % 9, 'p' || n FROM generate_series(1, 1500) n",
+    "CREATE VIEW named AS SELECT id AS number, upper(mail) AS name FROM c WHERE id <> 4",
+];
+
+/// Queries that have a program, with the literals that replace `#`.
+const QUERIES: [(&str, &str); 25] = [
+    ("* FROM c WHERE id = #", "1|2|-1|77|3"),
+    ("* FROM c WHERE id = #", "3000000000|3000000001|-3000000000"),
+    ("id, password FROM o WHERE password = # AND id < 9", "'p1'|'p2'|'p10'|''"),
+    ("mail FROM c WHERE lower(mail) = # AND ok", "'m3'|'m4'|'M6'|'m6'"),
+    ("id FROM c WHERE code = # AND NOT ok ORDER BY id DESC", "'1'|'2  '|'none'|'3'"),
+    ("id FROM c WHERE price = # ORDER BY 1", "1.5|2.50|2.501|3.5"),
+    ("id FROM c WHERE # < price AND born IS NULL ORDER BY 1", "1.5|2.499|1e30|0.0"),
+    ("id FROM c WHERE id IN (#, 7, NULL) ORDER BY 1", "1|7|99|2"),
+    ("id FROM c WHERE id = ANY (#) ORDER BY 1", "'{1,2}'|'{}'|'{NULL,5}'|'{'|'{3}'"),
+    ("id FROM c WHERE mail LIKE # AND id BETWEEN 5 AND 30 ORDER BY 1", "'M1%'|'M2_'|'%'|'x'"),
+    ("born, id FROM c WHERE id > # ORDER BY born, id DESC LIMIT 9 OFFSET 2", "0|20|33|99"),
+    ("born, id FROM c WHERE id > # ORDER BY born DESC, id LIMIT 9", "0|20|33|99"),
+    ("id FROM c WHERE upper(mail) > # ORDER BY id DESC LIMIT 3", "'M'|'M4'|'N'|'M7'"),
+    ("total, id FROM o WHERE customer = # ORDER BY total DESC, id LIMIT 4", "7|8|70000|14"),
+    ("100 / (id - 3) FROM c WHERE id = #", "1|2|4|3"),
+    ("id FROM c WHERE id = 99 AND born > date '2020-01-01' + 1 / #", "1|2|3|0"),
+    ("id FROM o WHERE id > # ORDER BY id", "1497|1498|1499|0"),
+    ("name FROM named WHERE number = #", "1|2|4|9"),
+    (
+        "o.id, c.mail FROM c JOIN o ON c.id = o.customer WHERE o.id BETWEEN # AND 60 ORDER BY 1",
+        "40|45|59|61",
+    ),
+    (
+        "o.id, c.mail FROM o LEFT JOIN c ON c.id = o.customer AND c.id + o.id > 70 WHERE o.id IN (#, 47, 50) ORDER BY 1",
+        "1|41|48|49",
+    ),
+    (
+        "c.id, o.id FROM c LEFT JOIN o ON o.customer = c.id AND o.id < 30 WHERE c.id < # AND o.id IS NULL ORDER BY 1",
+        "5|9|0|12",
+    ),
+    (
+        "a.id, b.id, o.id FROM c a, c b, o WHERE a.id = # AND b.code = a.code AND o.id = b.id AND b.id > 20 ORDER BY 2",
+        "1|2|99|3",
+    ),
+    ("EXISTS (SELECT FROM c WHERE id = #), (SELECT mail FROM c WHERE id = 2)", "1|2|99|3"),
+    ("id FROM c WHERE id = (SELECT customer FROM o WHERE id <= #)", "1|0|1|2"),
+    ("id FROM c WHERE id IN (SELECT customer FROM o WHERE id < #) ORDER BY 1", "3|9|0|5"),
+];
+
+/// Changes whose source has a program.
+const CHANGES: [(&str, &str); 15] = [
+    ("UPDATE c SET mail = # WHERE id = 1", "'a'|'b'|'too long a text'|'m2'|'c'"),
+    ("UPDATE c SET mail = # WHERE id = 99 RETURNING id", "'a'|'too long a text'|'b'"),
+    (
+        "UPDATE c SET born = #, ok = 'yes' WHERE id = 2 RETURNING born",
+        "'2021-01-01'|'never'|'epoch'",
+    ),
+    (
+        "UPDATE c SET price = price + # WHERE code = '1' AND id < 9 RETURNING price, id * 2",
+        "1.5|0.001|99999.0|2.25",
+    ),
+    ("UPDATE c SET id = # WHERE id = 3 RETURNING *", "4|50|51"),
+    ("UPDATE o SET total = total / # WHERE id = 10", "2|0|4"),
+    ("UPDATE o SET total = -1 WHERE id > #", "1498|1499|100"),
+    (
+        "UPDATE o SET password = c.mail FROM c WHERE c.id = o.customer AND o.id = # RETURNING c.id, password",
+        "1|2|7",
+    ),
+    ("DELETE FROM o WHERE id = #", "20|20|21"),
+    ("DELETE FROM o WHERE customer = # AND id < 60 RETURNING id", "14|99|21"),
+    (
+        "DELETE FROM o WHERE id = (SELECT id FROM o WHERE id > # ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING password",
+        "30|30|1500",
+    ),
+    (
+        "WITH next AS (SELECT id FROM o WHERE id > # ORDER BY id LIMIT 1 FOR UPDATE) UPDATE o SET total = 7 FROM next WHERE o.id = next.id RETURNING o.id",
+        "40|41|1500",
+    ),
+    ("SELECT mail FROM c WHERE id = # FOR UPDATE", "1|99|2"),
+    ("INSERT INTO o SELECT id + 2000, id, 0, mail FROM c WHERE id = # RETURNING id", "5|6|5|99"),
+    (
+        "WITH gone AS (DELETE FROM c WHERE id = # RETURNING id) SELECT o.id FROM gone JOIN o ON o.id = gone.id",
+        "30|30|31",
+    ),
+];
+
+impl TwinSessions {
+    fn with_ordinary_tables() -> Self {
+        let mut twins = Self::start();
+        for (session, schema) in [(&mut twins.cached, "cached"), (&mut twins.planned, "planned")] {
+            let own = [format!("CREATE SCHEMA {schema}"), format!("SET search_path = {schema}")];
+            for sql in own.iter().map(String::as_str).chain(TABLES) {
+                let output = twins.cluster.run(session, sql);
+                assert!(!output.contains("ERROR"), "{sql}: {output}");
+            }
+        }
+        twins.cluster.flush();
+        twins.both("CREATE INDEX ON o (customer)");
+        twins
+    }
+
+    /// Returns true if the statement has programs in the cache, and those of a query return rows in its present snapshot.
+    fn runs_without_plan(&mut self, sql: &str) -> bool {
+        let session: &mut Session = &mut self.cached;
+        let prepared = session.parse(sql).unwrap();
+        let frame = self.cluster.block_on(session.frame()).unwrap();
+        if let Statement::Change(change) = &*prepared.statement {
+            let borrowed = self.cluster.block_on(session.borrow_change(
+                &frame,
+                &prepared,
+                &change.tree,
+                compile_parts,
+            ));
+            return borrowed
+                .is_some_and(|(own, _)| own.programs.iter().all(|part| part.source.is_some()));
+        }
+        let Some(hit) = session.cached_statement(&prepared) else { return false };
+        let Some(ReusableQuery::Tables(Some(program), _)) = &hit.entry.query else { return false };
+        let values = hit.literals.unwrap_or_default();
+        // A program that has needed a plan pauses.
+        (0..20).any(|_| self.cluster.block_on(frame.run_program(Some(program), &values)).is_some())
+    }
+
+    /// Compares the outputs for each literal, and returns true if the first text needs no plan afterwards.
+    fn compare_texts(&mut self, template: &str, literals: &str) -> bool {
+        let texts: Vec<String> =
+            literals.split('|').map(|literal| template.replace('#', literal)).collect();
+        for sql in &texts {
+            assert!(!self.both(sql).contains("XX000"), "{sql}");
+        }
+        self.runs_without_plan(&texts[0])
+    }
+}
+
+#[test]
+fn programs_give_the_rows_and_errors_of_plans() {
+    let mut twins = TwinSessions::with_ordinary_tables();
+    for change in
+        ["SELECT 1", "BEGIN", "UPDATE o SET customer = 7 WHERE id IN (1, 41, 47)", "COMMIT"]
+    {
+        twins.both(change);
+        let planned = QUERIES.iter().filter(|(query, literals)| {
+            // An error would end the block.
+            let literals = if change.starts_with(['B', 'U']) {
+                literals.split('|').next().unwrap()
+            } else {
+                literals
+            };
+            !twins.compare_texts(&format!("SELECT {query}"), &format!("{literals}|{literals}"))
+        });
+        assert_eq!(planned.map(|(query, _)| *query).collect::<Vec<_>>(), [""; 0], "{change}");
+    }
+}
+
+#[test]
+fn compiled_changes_have_the_effects_and_errors_of_plans() {
+    let mut twins = TwinSessions::with_ordinary_tables();
+    let planned = CHANGES.iter().filter(|(change, literals)| {
+        let is_compiled = twins.compare_texts(change, literals);
+        twins.both("SELECT * FROM c ORDER BY id");
+        twins.both("SELECT * FROM o ORDER BY id");
+        !is_compiled
+    });
+    assert_eq!(planned.map(|(change, _)| *change).collect::<Vec<_>>(), [""; 0]);
+    twins.compare_texts("UPDATE c SET pause = # WHERE id = 7 RETURNING pause", "'1'|'2'|'3'");
+}
+
+#[test]
+fn a_compiled_change_follows_definitions_rights_and_cursors() {
+    let mut twins = TwinSessions::with_ordinary_tables();
+    let update = "UPDATE c SET ok = NOT ok WHERE id = 5 RETURNING *";
+    for change in [
+        "ALTER TABLE c ADD more int DEFAULT 7",
+        "ALTER TABLE c RENAME ok TO fine",
+        "ALTER TABLE c ADD ok bool",
+    ] {
+        let before = twins.repeat(update);
+        twins.both(change);
+        assert_ne!(twins.repeat(update), before, "{change}");
+    }
+    twins.both("BEGIN");
+    twins.both("DECLARE k CURSOR FOR SELECT id FROM o WHERE id < 5 ORDER BY id FOR UPDATE");
+    for id in 1..5 {
+        twins.both("FETCH k");
+        assert!(
+            twins
+                .both("UPDATE o SET total = 3 WHERE CURRENT OF k RETURNING id")
+                .contains(&format!("\n{id}\n"))
+        );
+    }
+    twins.both("COMMIT");
+    twins.change("CREATE ROLE writer");
+    twins.change("GRANT pg_read_all_data, pg_write_all_data TO writer");
+    twins.both("SET ROLE writer");
+    assert!(twins.repeat(update).contains("UPDATE 1"));
+    twins.change("REVOKE pg_write_all_data FROM writer");
+    assert!(twins.both(update).contains("42501"));
+}
+
+#[test]
+fn equal_changes_of_routines_keep_the_meanings_of_their_variables() {
+    let mut twins = TwinSessions::with_ordinary_tables();
+    for (name, arguments) in [("one", "a int, b int"), ("other", "b int, total int")] {
+        twins.both(&format!(
+            "CREATE FUNCTION {name}({arguments}) RETURNS void LANGUAGE plpgsql AS $$ #variable_conflict use_variable
+             BEGIN UPDATE o SET customer = total + b WHERE id = 8; END $$"
+        ));
+    }
+    for call in ["one(1, 2)", "other(3, 40)", "one(5, 6)"] {
+        assert!(!twins.repeat(&format!("SELECT {call}")).contains("ERROR"));
+        twins.both("SELECT * FROM o WHERE id = 8");
+    }
+}

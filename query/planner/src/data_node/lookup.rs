@@ -1,0 +1,156 @@
+//! The data node's side of a [lookup](hypertide_distributed::lookup): a scan, the tests of computed keys, and the first rows.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{BooleanArray, RecordBatch},
+    compute::{SortOptions, concat_batches, filter_record_batch, kernels::rank::rank},
+};
+use datafusion::{
+    common::plan_datafusion_err,
+    error::Result,
+    execution::TaskContext,
+    physical_expr::{PhysicalExprRef, expressions::Column},
+    physical_plan::{ExecutionPlan, projection::ProjectionExec},
+};
+use futures::TryStreamExt as _;
+use hypertide_distributed::{
+    ChunkScanExec, ExpressionLookup, ScanOrder, ScannedChunk,
+    lookup::{LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX, WantedRows},
+};
+use hypertide_proto::{
+    error::{Code, RpcError},
+    predicate::{Term, Test},
+};
+use hypertide_storage::{IndexLookup, batch::bytes_of, passing};
+
+use crate::rules::{lookup_of, prepare_expression};
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// The shape of a lookup, ready for any tests.
+pub(super) struct DecodedLookup {
+    scan: ChunkScanExec,
+    keys: Vec<DecodedKey>,
+}
+
+enum DecodedKey {
+    /// A column, which the scan tests.
+    Column(String),
+    /// An expression over the rows of the scan, with the index that serves it.
+    Computed(PhysicalExprRef, Option<ExpressionLookup>),
+}
+
+impl DecodedLookup {
+    pub(super) fn new(plan: &Plan) -> Result<Self> {
+        let (keys, input) = match plan.downcast_ref::<ProjectionExec>() {
+            Some(projection) => (projection.expr(), projection.input()),
+            None => ([].as_slice(), plan),
+        };
+        let scan = input.downcast_ref::<ChunkScanExec>();
+        let scan = scan.ok_or_else(|| plan_datafusion_err!("a lookup must have a scan"))?.clone();
+        let mut decoded = Vec::with_capacity(keys.len());
+        for key in keys.iter().map(|key| &key.expr) {
+            decoded.push(match key.downcast_ref::<Column>() {
+                Some(column) => DecodedKey::Column(column.name().to_owned()),
+                None => DecodedKey::Computed(
+                    prepare_expression(key, &scan.schema())?.data,
+                    lookup_of(key, Test::IsNotNull, scan.spec())?,
+                ),
+            });
+        }
+        Ok(Self { scan, keys: decoded })
+    }
+
+    /// Returns the scan of some chunks for the wanted rows. It may return further rows.
+    pub(super) fn scan_for(
+        &self,
+        wanted: &WantedRows,
+        chunks: Vec<ScannedChunk>,
+    ) -> Result<Plan, RpcError> {
+        let mut spec = self.scan.spec().clone();
+        spec.chunks = chunks;
+        let mut first = wanted.first.filter(|rows| *rows > 0);
+        for (key, test) in &wanted.tests {
+            match self.keys.get(*key) {
+                None => return Err(RpcError::new(Code::Invalid, "the lookup has no such key")),
+                Some(DecodedKey::Column(name)) => {
+                    spec.predicate.terms.push(Term { column: name.clone(), test: test.clone() });
+                }
+                Some(DecodedKey::Computed(_, index)) => {
+                    first = None;
+                    let index = index.clone().filter(|_| IndexLookup::supports(test));
+                    spec.expression_lookups
+                        .extend(index.map(|own| ExpressionLookup { test: test.clone(), ..own }));
+                }
+            }
+        }
+        match spec.order.take() {
+            Some(order) => spec.order = first.map(|_| ScanOrder { rows: first, ..order }),
+            None => spec.limit = first.map(|rows| rows as u64),
+        }
+        Ok(Arc::new(self.scan.with_similar(spec)))
+    }
+
+    /// Runs a bound scan and returns the wanted rows; `None` if they are too many.
+    pub(super) async fn collect(
+        &self,
+        scan: Plan,
+        wanted: &WantedRows,
+        context: &Arc<TaskContext>,
+    ) -> Result<Option<RecordBatch>> {
+        let mut found = RecordBatch::new_empty(scan.schema());
+        // The partitions of a scan share its chunks, so the first one alone reads all of them.
+        let mut batches = scan.execute(0, Arc::clone(context))?;
+        while let Some(rows) = batches.try_next().await? {
+            let rows = self.filter_by_computed_keys(rows, wanted)?;
+            found = match found.num_rows() {
+                0 => rows,
+                _ => concat_batches(found.schema_ref(), [&found, &rows])?,
+            };
+            let mut is_complete = false;
+            if let Some(first) = wanted.first.filter(|first| found.num_rows() >= *first) {
+                is_complete = self.scan.spec().order.is_none();
+                found = match &self.scan.spec().order {
+                    Some(order) => keep_first(&found, order, first)?,
+                    None => found.slice(0, first),
+                };
+            }
+            if found.num_rows() > LOOKUP_ROWS_MAX || bytes_of(&found) > LOOKUP_BYTES_MAX {
+                return Ok(None);
+            }
+            if is_complete {
+                break;
+            }
+        }
+        Ok(Some(found))
+    }
+
+    fn filter_by_computed_keys(
+        &self,
+        mut rows: RecordBatch,
+        wanted: &WantedRows,
+    ) -> Result<RecordBatch> {
+        for (key, test) in &wanted.tests {
+            if let Some(DecodedKey::Computed(key, _)) = self.keys.get(*key)
+                && rows.num_rows() > 0
+            {
+                let values = key.evaluate(&rows)?.into_array_of_size(rows.num_rows())?;
+                rows = filter_record_batch(&rows, &passing(test, &values))?;
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// Returns the first `count` rows in an order with NULLs last, and those that tie with the last one.
+fn keep_first(rows: &RecordBatch, order: &ScanOrder, count: usize) -> Result<RecordBatch> {
+    let values = rows.column(rows.schema_ref().index_of(&order.column)?);
+    // Equal values share the greatest of their ranks.
+    let ranks =
+        rank(values, Some(SortOptions { descending: order.descending, nulls_first: false }))?;
+    let last = ranks.iter().filter(|rank| **rank as usize >= count).min();
+    let are_kept: Vec<bool> =
+        ranks.iter().map(|rank| last.is_none_or(|last| rank <= last)).collect();
+    Ok(filter_record_batch(rows, &BooleanArray::from(are_kept))?)
+}

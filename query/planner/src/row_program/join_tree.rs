@@ -1,0 +1,96 @@
+//! Takes a tree of joins, filters and computed columns apart, so that its inputs can be read in any order.
+
+use std::collections::HashMap;
+
+use hypertide_sql::{
+    binder::{
+        is_volatile_call,
+        tree::{ColumnId, JoinKind, Relation, Scalar, ScalarKind},
+    },
+    lower::conjuncts,
+};
+
+/// The parts of a tree. Its rows are those of all inputs that pass the conditions, none of which is volatile.
+#[derive(Default)]
+pub(super) struct JoinTree<'a> {
+    pub(super) inputs: Vec<JoinInput<'a>>,
+    pub(super) conditions: Vec<Scalar>,
+    pub(super) computed: Vec<(ColumnId, Scalar)>,
+    /// The columns that only repeat others, as those of views do. Conditions read the originals.
+    originals: HashMap<ColumnId, ColumnId>,
+}
+
+pub(super) struct JoinInput<'a> {
+    pub(super) relation: &'a Relation,
+    /// Volatile columns that each row of a table gets before it is joined.
+    pub(super) computed: &'a [(ColumnId, Scalar)],
+    /// The conditions of a left join.
+    pub(super) left_conditions: Option<Vec<Scalar>>,
+}
+
+impl<'a> JoinTree<'a> {
+    /// Returns `None` if a condition is volatile, or if the relation has a join of another form.
+    pub(super) fn of(relation: &'a Relation) -> Option<Self> {
+        let mut tree = Self::default();
+        tree.add(relation)?;
+        Some(tree)
+    }
+
+    fn add(&mut self, relation: &'a Relation) -> Option<()> {
+        let whole = JoinInput { relation, computed: &[], left_conditions: None };
+        match relation {
+            Relation::OneRow => {}
+            Relation::Filter { input, conditions } => {
+                self.add(input)?;
+                self.conditions.extend(self.split(conditions)?);
+            }
+            Relation::Map { input, add } if !add.iter().any(|(_, value)| is_volatile(value)) => {
+                self.add(input)?;
+                for (id, value) in add {
+                    if let ScalarKind::Column(original) = &value.kind {
+                        let original = *self.originals.get(original).unwrap_or(original);
+                        self.originals.insert(*id, original);
+                    }
+                }
+                self.computed.extend_from_slice(add);
+            }
+            Relation::Map { input, add } if matches!(**input, Relation::Table(_)) => {
+                self.inputs.push(JoinInput { relation: input, computed: add, ..whole });
+            }
+            Relation::Join(join) if join.kind == JoinKind::Inner => {
+                self.add(&join.left)?;
+                self.add(&join.right)?;
+                self.conditions.extend(self.split(&join.conditions)?);
+            }
+            Relation::Join(join) if join.kind == JoinKind::Left => {
+                self.add(&join.left)?;
+                let mut conditions = self.split(&join.conditions)?;
+                let mut relation = &join.right;
+                if let Relation::Filter { input, conditions: own } = relation {
+                    conditions.extend(self.split(own)?);
+                    relation = input;
+                }
+                self.inputs.push(JoinInput {
+                    relation,
+                    left_conditions: Some(conditions),
+                    ..whole
+                });
+            }
+            Relation::Table(_) | Relation::Map { .. } | Relation::Limit(_) => {
+                self.inputs.push(whole)
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn split(&self, conditions: &[Scalar]) -> Option<Vec<Scalar>> {
+        let mut parts: Vec<Scalar> = conditions.iter().flat_map(conjuncts).cloned().collect();
+        parts.iter_mut().for_each(|part| part.rename(&self.originals));
+        (!parts.iter().any(is_volatile)).then_some(parts)
+    }
+}
+
+pub(super) fn is_volatile(scalar: &Scalar) -> bool {
+    scalar.any(&mut is_volatile_call)
+}

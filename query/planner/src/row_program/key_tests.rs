@@ -1,0 +1,250 @@
+//! Turns conditions into tests on the keys of a lookup, and computes the values of these tests in each execution.
+
+use arrow::array::AsArray as _;
+use datafusion::logical_expr::Expr;
+use hypertide_proto::predicate::{Test, Value};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::tree::{Cast, ColumnId, Comparison, Scalar, ScalarKind, SubqueryKind},
+    lower::{comparison_of, conjuncts},
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
+
+use super::{
+    compiler::{ColumnLayout, ProgramCompiler},
+    join_tree::is_volatile,
+    steps::{Pipeline, ProgramRows, ProgramRun, TypedValue},
+};
+use crate::{
+    stored_table::StoredTable,
+    table_lookup::{as_key, check_count, comparable, key_values, needs_plan},
+};
+
+/// A test on the key at a position.
+#[derive(Debug)]
+pub(super) struct KeyTest {
+    pub(super) key: usize,
+    pub(super) values: TestValues,
+}
+
+#[derive(Debug)]
+pub(super) enum TestValues {
+    Fixed(Test),
+    /// One end of a range.
+    Bound(fn(Value) -> Test, TypedValue),
+    Listed(Vec<TypedValue>),
+    /// An array, with the type of its elements.
+    Elements(TypedValue),
+    Subquery(Pipeline, PgType),
+    /// A value of each earlier row. Unlike the others, this test does not replace its condition.
+    Joined(TypedValue),
+}
+
+/// The table of a lookup, at one place in a program.
+pub(super) struct TestedTable<'a> {
+    pub(super) table: &'a StoredTable,
+    /// The columns that the query reads, and their names.
+    pub(super) columns: &'a ColumnLayout,
+    pub(super) names: Vec<&'a str>,
+    /// The columns of the rows to which it is joined.
+    pub(super) earlier: &'a ColumnLayout,
+}
+
+/// A condition in the form of a test.
+pub(super) struct FoundTest<'a> {
+    pub(super) operand: &'a Scalar,
+    pub(super) key: Expr,
+    pub(super) values: TestValues,
+}
+
+impl KeyTest {
+    pub(super) async fn evaluate(
+        &self,
+        earlier: &ProgramRows,
+        run: ProgramRun<'_>,
+    ) -> Result<(usize, Test), Error> {
+        let one = &ProgramRows::ONE;
+        let mut keys = Vec::new();
+        match &self.values {
+            TestValues::Fixed(test) => return Ok((self.key, test.clone())),
+            TestValues::Bound(test, value) => {
+                if let Some(value) = run.compute_keys(value, one).await?.pop().flatten() {
+                    return Ok((self.key, test(value)));
+                }
+            }
+            TestValues::Listed(values) => {
+                for value in values {
+                    keys.extend(run.compute_keys(value, one).await?);
+                }
+            }
+            TestValues::Elements(TypedValue { expression, pg_type }) => {
+                let array = run.evaluate(expression, one).await?;
+                let array =
+                    array.as_list_opt::<i32>().ok_or_else(|| needs_plan("ANY has no list"))?;
+                if let Some(elements) = array.iter().flatten().next() {
+                    check_count(elements.len())?;
+                    keys = key_values(&elements, *pg_type)?;
+                }
+            }
+            TestValues::Subquery(pipeline, pg_type) => {
+                let rows = pipeline.run(run).await?;
+                keys = key_values(rows.columns.first().expect("it has one column"), *pg_type)?;
+            }
+            TestValues::Joined(value) => keys = run.compute_keys(value, earlier).await?,
+        }
+        Ok((self.key, Test::In(keys.into_iter().flatten().collect())))
+    }
+}
+
+impl TestValues {
+    /// Returns true if the test lists values, and so likely has few rows.
+    pub(super) const fn is_list(&self) -> bool {
+        !matches!(self, Self::Fixed(_) | Self::Bound(..))
+    }
+}
+
+impl ProgramCompiler<'_> {
+    /// Returns a condition as a test; `None` if the access node must compute it.
+    pub(super) fn find_test<'s>(
+        &mut self,
+        condition: &'s Scalar,
+        table: &TestedTable<'_>,
+    ) -> Option<FoundTest<'s>> {
+        let truth = |value| TestValues::Fixed(Test::In(vec![Value::Bool(value)]));
+        let found = match &condition.kind {
+            ScalarKind::IsNull(operand) => {
+                self.test_of(operand, TestValues::Fixed(Test::IsNull), table)
+            }
+            ScalarKind::IsNotNull(operand) => {
+                self.test_of(operand, TestValues::Fixed(Test::IsNotNull), table)
+            }
+            ScalarKind::Not(operand) => self.test_of(operand, truth(false), table),
+            ScalarKind::InList(operand, list) => {
+                let value = |own: &Scalar| {
+                    self.typed_value(own, &[]).filter(|_| are_alike(operand.pg_type, own.pg_type))
+                };
+                let values = list.iter().map(value).collect::<Option<_>>();
+                values.and_then(|values| self.test_of(operand, TestValues::Listed(values), table))
+            }
+            ScalarKind::AnyElement { value, array, operator, all: false }
+                if comparison_of(operator) == Some(Comparison::Equal) =>
+            {
+                let element = catalog()
+                    .element_of(array.pg_type)
+                    .filter(|own| are_alike(value.pg_type, *own));
+                element.zip(self.expression(array, &[])).and_then(|(pg_type, expression)| {
+                    self.test_of(
+                        value,
+                        TestValues::Elements(TypedValue { expression, pg_type }),
+                        table,
+                    )
+                })
+            }
+            ScalarKind::Subquery(subquery) => {
+                let SubqueryKind::Quantified { condition, all: false } = &subquery.kind else {
+                    return None;
+                };
+                let [(Comparison::Equal, operand, value), _] = comparisons_in(condition)? else {
+                    return None;
+                };
+                let key = self.key_of(operand, table)?;
+                let values = TestValues::Subquery(
+                    self.compile_values(&subquery.relation, value)?,
+                    value.pg_type,
+                );
+                Some(FoundTest { operand, key, values })
+            }
+            _ => comparisons_in(condition)
+                .into_iter()
+                .flatten()
+                .find_map(|own| self.comparison_test(own, table)),
+        };
+        found.or_else(|| self.test_of(condition, truth(true), table))
+    }
+
+    fn comparison_test<'s>(
+        &self,
+        (comparison, operand, value): ComparedValues<'s>,
+        table: &TestedTable<'_>,
+    ) -> Option<FoundTest<'s>> {
+        let key = self.key_of(operand, table)?;
+        let bound: fn(Value) -> Test = match comparison {
+            Comparison::Equal => {
+                let values = match value.outer_columns().is_empty() {
+                    true => TestValues::Listed(vec![self.typed_value(value, &[])?]),
+                    false => TestValues::Joined(self.typed_value(value, table.earlier)?),
+                };
+                return Some(FoundTest { operand, key, values });
+            }
+            Comparison::Less => Test::Lt,
+            Comparison::LessOrEqual => Test::LtEq,
+            Comparison::Greater => Test::Gt,
+            Comparison::GreaterOrEqual => Test::GtEq,
+            Comparison::NotEqual | Comparison::Distinct | Comparison::NotDistinct => return None,
+        };
+        Some(FoundTest {
+            operand,
+            key,
+            values: TestValues::Bound(bound, self.typed_value(value, &[])?),
+        })
+    }
+
+    fn test_of<'s>(
+        &self,
+        operand: &'s Scalar,
+        values: TestValues,
+        table: &TestedTable<'_>,
+    ) -> Option<FoundTest<'s>> {
+        Some(FoundTest { operand, key: self.key_of(operand, table)?, values })
+    }
+
+    fn key_of(&self, operand: &Scalar, table: &TestedTable<'_>) -> Option<Expr> {
+        let expr = self.open(operand, table.columns)?.with_column_names(&table.names)?;
+        as_key(comparable(expr, operand.pg_type).ok()?, table.table)
+    }
+}
+
+/// Returns an expression without columns that a column equals in all rows that pass the conditions.
+pub fn fixed_value(conditions: &[Scalar], column: ColumnId) -> Option<&Scalar> {
+    let mut comparisons =
+        conditions.iter().flat_map(conjuncts).filter_map(comparisons_in).flatten();
+    let found = comparisons.find(|(comparison, operand, value)| {
+        *comparison == Comparison::Equal
+            && is_column(operand, column)
+            && value.outer_columns().is_empty()
+            && !is_volatile(value)
+    });
+    found.map(|(_, _, value)| value)
+}
+
+/// Returns true for a column, also as `text` if it is a `varchar`.
+fn is_column(operand: &Scalar, column: ColumnId) -> bool {
+    match &operand.kind {
+        ScalarKind::Cast(value, Cast::Relabel) => {
+            operand.pg_type == PgType::TEXT && is_column(value, column)
+        }
+        kind => *kind == ScalarKind::Column(column),
+    }
+}
+
+type ComparedValues<'s> = (Comparison, &'s Scalar, &'s Scalar);
+
+/// Returns a comparison of values whose keys are alike, as it is written and with its sides swapped.
+fn comparisons_in(condition: &Scalar) -> Option<[ComparedValues<'_>; 2]> {
+    let (comparison, left, right) = match &condition.kind {
+        ScalarKind::Compare(comparison, left, right) => (*comparison, &**left, &**right),
+        ScalarKind::Call(procedure, operands) => {
+            let [left, right] = operands.as_slice() else { return None };
+            (comparison_of(procedure)?, left, right)
+        }
+        _ => return None,
+    };
+    are_alike(left.pg_type, right.pg_type)
+        .then_some([(comparison, left, right), (comparison.swapped(), right, left)])
+}
+
+fn are_alike(one: PgType, other: PgType) -> bool {
+    let is_integer =
+        |own: PgType| matches!(PgType::of(own.oid), PgType::INT2 | PgType::INT4 | PgType::INT8);
+    one.oid == other.oid || (is_integer(one) && is_integer(other))
+}

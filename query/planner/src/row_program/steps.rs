@@ -1,0 +1,339 @@
+//! The steps of a row program, and their execution. All rows between two steps are in memory, and few.
+
+use std::{collections::HashMap, sync::Arc};
+
+use arrow::{
+    array::{
+        Array as _, ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array,
+        new_empty_array, new_null_array,
+    },
+    compute::{SortColumn, SortOptions, concat_batches, filter, lexsort_to_indices, take},
+    datatypes::Int64Type,
+};
+use datafusion::catalog::TableProvider;
+use futures::future::BoxFuture;
+use hypertide_distributed::lookup::{LOOKUP_ROWS_MAX, WantedRows};
+use hypertide_proto::predicate::Value;
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::RowsTable, functions::call::comparison_keys, pg_types::pg_type::PgType,
+};
+
+use super::key_tests::KeyTest;
+use crate::{
+    compiled_expression::{CompiledExpression, ExecutionValues},
+    context::QueryContext,
+    table_lookup::{TableLookup, check_count, key_values, needs_plan},
+};
+
+/// Greatest number of pairs of rows that a join tests.
+const PAIRS_MAX: usize = 4 * LOOKUP_ROWS_MAX;
+
+/// Steps that begin with one row without columns.
+#[derive(Debug)]
+pub(super) struct Pipeline {
+    pub(super) steps: Vec<ProgramStep>,
+    /// Positions of the columns of the result.
+    pub(super) outputs: Vec<usize>,
+}
+
+#[derive(Debug)]
+pub(super) enum ProgramStep {
+    /// Adds the columns of another input.
+    Join(Box<JoinStep>),
+    Filter(CompiledExpression),
+    /// Adds a column.
+    Compute(CompiledExpression),
+    Limit(Vec<(TypedValue, SortOptions)>, Box<RowCounts>),
+}
+
+#[derive(Debug)]
+pub(super) struct JoinStep {
+    pub(super) source: JoinSource,
+    /// Positions of the joined columns among those of the source.
+    pub(super) columns: Vec<usize>,
+    /// Further columns, which are computed once for each row of the source.
+    pub(super) computed: Vec<CompiledExpression>,
+    /// Values that are equal in each pair: one over the earlier rows, and one over those of the source.
+    pub(super) paired_by: Option<[TypedValue; 2]>,
+    /// The conditions of a left join.
+    pub(super) left_conditions: Option<Vec<CompiledExpression>>,
+}
+
+#[derive(Debug)]
+pub(super) enum JoinSource {
+    /// A table. It may return only the rows that these counts need.
+    Stored(Box<TableLookup>, Vec<KeyTest>, Option<Box<RowCounts>>),
+    /// A [`RowsTable`].
+    Given(Arc<dyn TableProvider>),
+    Nested(Pipeline),
+}
+
+/// An expression whose values are compared.
+#[derive(Clone, Debug)]
+pub(super) struct TypedValue {
+    pub(super) expression: CompiledExpression,
+    pub(super) pg_type: PgType,
+}
+
+/// OFFSET and LIMIT.
+#[derive(Debug)]
+pub(super) struct RowCounts {
+    pub(super) skip: Option<CompiledExpression>,
+    pub(super) fetch: Option<CompiledExpression>,
+}
+
+/// Rows between two steps.
+#[derive(Debug)]
+pub(super) struct ProgramRows {
+    pub(super) count: usize,
+    pub(super) columns: Vec<ArrayRef>,
+}
+
+/// The facts of one execution.
+#[derive(Clone, Copy)]
+pub(super) struct ProgramRun<'a> {
+    pub(super) execution: ExecutionValues<'a>,
+    pub(super) ctx: &'a QueryContext,
+}
+
+impl Pipeline {
+    /// Runs all steps, even without rows: a transaction block must know each table that it has read.
+    pub(super) fn run<'a>(
+        &'a self,
+        run: ProgramRun<'a>,
+    ) -> BoxFuture<'a, Result<ProgramRows, Error>> {
+        Box::pin(async move {
+            let mut rows = ProgramRows::ONE;
+            for step in &self.steps {
+                match step {
+                    ProgramStep::Join(join) => rows = Box::pin(join.run(&rows, run)).await?,
+                    ProgramStep::Filter(condition) => {
+                        rows = rows.filter(&run.test(condition, &rows).await?)?;
+                    }
+                    ProgramStep::Compute(value) => {
+                        let values = run.evaluate(value, &rows).await?;
+                        rows.columns.push(values);
+                    }
+                    ProgramStep::Limit(order, counts) => {
+                        rows = Box::pin(limit_rows(rows, order, counts, run)).await?;
+                    }
+                }
+            }
+            Ok(rows.project(&self.outputs))
+        })
+    }
+}
+
+impl JoinStep {
+    async fn run(&self, earlier: &ProgramRows, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
+        let mut found = self.source.read(earlier, run).await?.project(&self.columns);
+        for value in &self.computed {
+            let values = run.evaluate(value, &found).await?;
+            found.columns.push(values);
+        }
+        if earlier.count == 1 && earlier.columns.is_empty() && self.left_conditions.is_none() {
+            return Ok(found);
+        }
+        let mut pairs = self.find_pairs(earlier, &found, run).await?;
+        if let Some(conditions) = &self.left_conditions {
+            for condition in conditions {
+                let passed = run.test(condition, &earlier.join(&found, &pairs)?).await?;
+                let mut passed = passed.iter();
+                pairs.retain(|_| passed.next().flatten() == Some(true));
+            }
+            let has_pair = |row: &u32| pairs.binary_search_by_key(row, |(own, _)| *own).is_ok();
+            let alone: Vec<u32> = (0..).take(earlier.count).filter(|row| !has_pair(row)).collect();
+            pairs.extend(alone.into_iter().map(|row| (row, None)));
+            pairs.sort_unstable();
+        }
+        earlier.join(&found, &pairs)
+    }
+
+    /// Returns the positions of the rows that may match, in ascending order.
+    async fn find_pairs(
+        &self,
+        earlier: &ProgramRows,
+        found: &ProgramRows,
+        run: ProgramRun<'_>,
+    ) -> Result<Vec<(u32, Option<u32>)>, Error> {
+        // Without keys, all rows count as equal.
+        let (mut own, mut others) =
+            (vec![Some(Vec::new()); earlier.count], vec![Some(Vec::new()); found.count]);
+        if let Some([of_earlier, of_found]) = self.paired_by.as_ref().filter(|_| earlier.count > 1)
+        {
+            let bytes =
+                |keys: Vec<Option<Value>>| keys.into_iter().map(|key| key.map(key_bytes)).collect();
+            own = bytes(run.compute_keys(of_earlier, earlier).await?);
+            others = bytes(run.compute_keys(of_found, found).await?);
+        }
+        let mut partners: HashMap<Vec<u8>, Vec<u32>> = HashMap::new();
+        for (key, row) in others.into_iter().zip(0..) {
+            key.into_iter().for_each(|key| partners.entry(key).or_default().push(row));
+        }
+        let mut pairs = Vec::new();
+        for (key, row) in own.into_iter().zip(0..) {
+            let partners = key.and_then(|key| partners.get(&key)).into_iter().flatten();
+            pairs.extend(partners.map(|other| (row, Some(*other))));
+            if pairs.len() > PAIRS_MAX {
+                return Err(needs_plan("a join has too many rows"));
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+impl JoinSource {
+    /// Returns at least the rows that may match one of the `earlier` ones.
+    async fn read(&self, earlier: &ProgramRows, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
+        match self {
+            Self::Stored(lookup, tests, counts) => {
+                let mut wanted = WantedRows::default();
+                for test in tests {
+                    wanted.tests.push(test.evaluate(earlier, run).await?);
+                }
+                if earlier.count == 0 {
+                    wanted.first = Some(0);
+                } else if let Some(counts) = counts {
+                    let (skip, fetch) = counts.evaluate(run).await?;
+                    wanted.first = fetch.map(|fetch| fetch.saturating_add(skip));
+                    wanted.first.take_if(|first| *first > LOOKUP_ROWS_MAX);
+                }
+                Ok(Box::pin(lookup.fetch(wanted, run.ctx)).await?.into())
+            }
+            Self::Given(table) => {
+                let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");
+                let rows =
+                    table.rows_in_memory().ok_or_else(|| needs_plan("the rows are in a file"))?;
+                check_count(rows.iter().map(RecordBatch::num_rows).sum())?;
+                Ok(concat_batches(&table.columns(), &rows)?.into())
+            }
+            Self::Nested(pipeline) => pipeline.run(run).await,
+        }
+    }
+}
+
+impl RowCounts {
+    /// Returns the numbers of rows to skip and to return.
+    async fn evaluate(&self, run: ProgramRun<'_>) -> Result<(usize, Option<usize>), Error> {
+        let mut counts = [None; 2];
+        for (count, value) in counts.iter_mut().zip([&self.skip, &self.fetch]) {
+            let Some(value) = value else { continue };
+            let values = run.evaluate(value, &ProgramRows::ONE).await?;
+            let values = values.as_primitive_opt::<Int64Type>();
+            let value =
+                values.ok_or_else(|| needs_plan("a count is no bigint"))?.iter().flatten().next();
+            *count = value
+                .map(usize::try_from)
+                .transpose()
+                .map_err(|_| needs_plan("a count is negative"))?;
+        }
+        let [skip, fetch] = counts;
+        Ok((skip.unwrap_or(0), fetch))
+    }
+}
+
+async fn limit_rows(
+    rows: ProgramRows,
+    order: &[(TypedValue, SortOptions)],
+    counts: &RowCounts,
+    run: ProgramRun<'_>,
+) -> Result<ProgramRows, Error> {
+    let (skip, fetch) = counts.evaluate(run).await?;
+    let mut positions = UInt32Array::from_iter_values((0..).take(rows.count));
+    if !order.is_empty() && rows.count > 0 {
+        let mut keys = Vec::with_capacity(order.len() + 1);
+        for (key, options) in order {
+            let values =
+                comparison_keys(&run.evaluate(&key.expression, &rows).await?, key.pg_type)?;
+            keys.push(SortColumn { values, options: Some(*options) });
+        }
+        // Equal rows keep their order.
+        keys.push(SortColumn { values: Arc::new(positions), options: None });
+        positions = lexsort_to_indices(&keys, None)?;
+    }
+    let skip = skip.min(rows.count);
+    let count = fetch.unwrap_or(usize::MAX).min(rows.count - skip);
+    Ok(ProgramRows { count, columns: rows.take(&positions.slice(skip, count))? })
+}
+
+impl ProgramRun<'_> {
+    pub(super) async fn evaluate(
+        &self,
+        expression: &CompiledExpression,
+        rows: &ProgramRows,
+    ) -> Result<ArrayRef, Error> {
+        if rows.count == 0 {
+            return Ok(new_empty_array(&expression.data_type()?));
+        }
+        let parameter = |at| Ok(self.execution.parameter(at)?.to_array_of_size(rows.count)?);
+        expression.evaluate(rows.count, &rows.columns, parameter, &self.execution).await
+    }
+
+    pub(super) async fn compute_keys(
+        &self,
+        value: &TypedValue,
+        rows: &ProgramRows,
+    ) -> Result<Vec<Option<Value>>, Error> {
+        key_values(&self.evaluate(&value.expression, rows).await?, value.pg_type)
+    }
+
+    async fn test(
+        &self,
+        condition: &CompiledExpression,
+        rows: &ProgramRows,
+    ) -> Result<BooleanArray, Error> {
+        let passed = self.evaluate(condition, rows).await?;
+        passed.as_boolean_opt().cloned().ok_or_else(|| needs_plan("a condition has no type"))
+    }
+}
+
+impl ProgramRows {
+    /// One row without columns.
+    pub(super) const ONE: Self = Self { count: 1, columns: Vec::new() };
+
+    fn project(&self, positions: &[usize]) -> Self {
+        let column =
+            |at: &usize| Arc::clone(self.columns.get(*at).expect("it is a column's position"));
+        Self { count: self.count, columns: positions.iter().map(column).collect() }
+    }
+
+    fn filter(&self, passed: &BooleanArray) -> Result<Self, Error> {
+        let columns = self.columns.iter().map(|values| filter(values, passed));
+        Ok(Self { count: passed.true_count(), columns: columns.collect::<Result<_, _>>()? })
+    }
+
+    /// Returns the columns of the rows at these positions; NULLs for a NULL.
+    fn take(&self, positions: &UInt32Array) -> Result<Vec<ArrayRef>, Error> {
+        let column = |values: &ArrayRef| match self.count {
+            0 => Ok(new_null_array(values.data_type(), positions.len())),
+            _ => take(values, positions, None),
+        };
+        Ok(self.columns.iter().map(column).collect::<Result<_, _>>()?)
+    }
+
+    fn join(&self, other: &Self, pairs: &[(u32, Option<u32>)]) -> Result<Self, Error> {
+        let mut columns =
+            self.take(&UInt32Array::from_iter_values(pairs.iter().map(|(own, _)| *own)))?;
+        columns.extend(other.take(&pairs.iter().map(|(_, other)| *other).collect())?);
+        Ok(Self { count: pairs.len(), columns })
+    }
+}
+
+impl From<RecordBatch> for ProgramRows {
+    fn from(rows: RecordBatch) -> Self {
+        let (_, columns, count) = rows.into_parts();
+        Self { count, columns }
+    }
+}
+
+/// Returns bytes that are equal for equal keys of one type.
+fn key_bytes(key: Value) -> Vec<u8> {
+    match key {
+        Value::Int(number) => number.to_le_bytes().into(),
+        Value::Text(text) => text.into_bytes(),
+        Value::Bytes(bytes) => bytes,
+        Value::Bool(truth) => vec![truth.into()],
+        Value::Float(_) => unreachable!("no key is a float"),
+    }
+}

@@ -1,0 +1,199 @@
+//! The one way to a few rows of an ordinary table without a plan. It serves [row programs](super::row_program), checks of unique
+//! keys, and groups of changes by key.
+//!
+//! A *key* is a column or an expression over columns, in a form whose values compare as those of zone maps do.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    datatypes::{DataType, Schema, TimeUnit},
+};
+use datafusion::{
+    catalog::{Session as _, TableProvider as _},
+    common::{DFSchema, ScalarValue},
+    logical_expr::{Expr, ExprSchemable as _, lit},
+};
+use hypertide_distributed::{
+    ScanIndex, ScanOrder, ScanSpec,
+    lookup::{LOOKUP_ROWS_MAX, LookupShape, WantedRows},
+    scalar::value_of,
+    scanned_field,
+};
+use hypertide_meta::catalog::Table;
+use hypertide_proto::predicate::{Test, Value};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    functions::call::{KernelCalls, TypedExpr, comparison_keys},
+    pg_types::pg_type::PgType,
+};
+use hypertide_storage::IndexLookup;
+
+use super::{
+    context::QueryContext, filtered_scan::expression_test::is_for_all_statements, rules::lookup_of,
+    stored_table::StoredTable,
+};
+
+/// Number of rows up to which a lookup reads a table without an index. A plan does better for larger ones.
+const UNINDEXED_ROWS_MAX: u64 = 1 << 16;
+
+/// A lookup that is valid as long as the definition of its table.
+#[derive(Debug)]
+pub struct TableLookup {
+    table: StoredTable,
+    shape: LookupShape,
+    /// For each key, true if an index serves it.
+    are_indexed: Vec<bool>,
+}
+
+impl TableLookup {
+    /// Creates a lookup of whole rows by these keys of [`comparable`] values; `None` unless data nodes can test all of them.
+    pub fn of_rows(table: &Table, keys: &[Expr], ctx: &QueryContext) -> Option<Self> {
+        let stored = StoredTable::new(table);
+        let keys: Vec<Expr> =
+            keys.iter().map(|key| as_key(key.clone(), &stored)).collect::<Option<_>>()?;
+        Self::new(stored, &Vec::from_iter(0..table.columns.columns.len()), &keys, None, ctx)
+    }
+
+    /// Creates a lookup of the columns at these positions, which include those that the keys and the order read.
+    pub(crate) fn new(
+        table: StoredTable,
+        positions: &[usize],
+        keys: &[Expr],
+        order: Option<ScanOrder>,
+        ctx: &QueryContext,
+    ) -> Option<Self> {
+        if table.table().hypertable().is_some() || positions.is_empty() {
+            return None;
+        }
+        let mut spec = ScanSpec::of(table.table(), Some(positions));
+        let tested: BTreeSet<&str> =
+            keys.iter().filter_map(|key| Some(key.try_as_col()?.name.as_str())).collect();
+        spec.tested =
+            spec.columns.iter().filter(|own| tested.contains(own.name.as_str())).cloned().collect();
+        spec.indexes =
+            ScanIndex::all_of(&ctx.statement().snapshot.defining().catalog, table.table());
+        spec.order = order;
+        let columns = Schema::new(spec.columns.iter().map(scanned_field).collect::<Vec<_>>());
+        let columns = DFSchema::try_from(columns).ok()?;
+        let (mut compiled, mut are_indexed) = (Vec::new(), Vec::new());
+        for key in keys {
+            let physical = ctx.create_physical_expr(key.clone(), &columns).ok()?;
+            are_indexed.push(match key.try_as_col() {
+                Some(column) => spec.index_on(&column.name).is_some(),
+                None => lookup_of(&physical, Test::IsNotNull, &spec).ok()?.is_some(),
+            });
+            compiled.push(physical);
+        }
+        Some(Self { table, shape: LookupShape::new(spec, compiled).ok()?, are_indexed })
+    }
+
+    /// Returns true if an index serves the key at a position.
+    pub(crate) fn is_indexed(&self, key: usize) -> bool {
+        *self.are_indexed.get(key).expect("it is a key's position")
+    }
+
+    /// Returns the rows whose keys each have one of their values, which are not [`comparable`] yet; `None` if the caller must
+    /// run a plan.
+    pub async fn find_listed(
+        &self,
+        values: &[(ArrayRef, PgType)],
+        ctx: &QueryContext,
+    ) -> Option<RecordBatch> {
+        let find = async {
+            let mut tests = Vec::with_capacity(values.len());
+            for (key, (values, pg_type)) in values.iter().enumerate() {
+                check_count(values.len())?;
+                tests.push((
+                    key,
+                    Test::In(key_values(values, *pg_type)?.into_iter().flatten().collect()),
+                ));
+            }
+            self.fetch(WantedRows { tests, first: None }, ctx).await
+        };
+        find.await.inspect_err(|error| tracing::debug!(%error, "a lookup needs a plan")).ok()
+    }
+
+    /// Returns the wanted rows. After an error, the caller must run a plan.
+    pub(crate) async fn fetch(
+        &self,
+        wanted: WantedRows,
+        ctx: &QueryContext,
+    ) -> Result<RecordBatch, Error> {
+        let statement = ctx.statement();
+        if !statement.uses_indexes || !statement.pushdown || statement.recorder.is_some() {
+            return Err(needs_plan("the statement has turned lookups off"));
+        }
+        let (chunks, _) = self.table.chunks_among(&[], statement, &|_| true)?;
+        let is_never =
+            |(_, test): &(usize, Test)| matches!(test, Test::In(values) if values.is_empty());
+        if chunks.is_empty() || wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
+            return Ok(RecordBatch::new_empty(Arc::clone(&self.shape.schema)));
+        }
+        let is_narrow = wanted.first.is_some()
+            || wanted
+                .tests
+                .iter()
+                .any(|(key, test)| self.is_indexed(*key) && IndexLookup::supports(test))
+            || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
+        let fragments = self.table.route(&chunks, statement)?;
+        let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
+            return Err(needs_plan("no index of one node has the rows"));
+        };
+        let rows = self.shape.fetch(statement, fragment, wanted).await?;
+        rows.ok_or_else(|| needs_plan("the rows are too many"))
+    }
+}
+
+/// Returns an expression that is equal, and ordered, where values of the type are.
+pub fn comparable(expr: Expr, pg_type: PgType) -> Result<Expr, Error> {
+    // No key depends on the session.
+    let calls = KernelCalls { style: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
+    Ok(calls.comparable(TypedExpr { expr, pg_type })?)
+}
+
+/// Returns a [`comparable`] expression over the columns of a table as a key; `None` if data nodes cannot test it.
+pub(crate) fn as_key(mut expr: Expr, table: &StoredTable) -> Option<Expr> {
+    use DataType::{Binary, Boolean, Date32, Decimal128, Int16, Int32, Int64, Timestamp, Utf8};
+    let columns = DFSchema::try_from(table.schema()).ok()?;
+    let data_type = expr.get_type(&columns).ok()?;
+    // Tests compare integers of all widths.
+    if let (Expr::Cast(cast), Int32 | Int64) = (&expr, &data_type)
+        && matches!((cast.expr.get_type(&columns).ok()?, &data_type), (Int16, _) | (Int32, Int64))
+    {
+        expr = Expr::clone(&cast.expr);
+    }
+    let has_values = matches!(
+        data_type,
+        Int16
+            | Int32
+            | Int64
+            | Utf8
+            | Binary
+            | Boolean
+            | Date32
+            | Decimal128(..)
+            | Timestamp(TimeUnit::Microsecond, _)
+    );
+    (has_values && expr.any_column_refs() && is_for_all_statements(&expr)).then_some(expr)
+}
+
+/// Returns values in the form of keys of their type; `None` for NULL.
+pub(crate) fn key_values(values: &ArrayRef, pg_type: PgType) -> Result<Vec<Option<Value>>, Error> {
+    let keys = comparison_keys(values, pg_type)?;
+    let value = |row| match ScalarValue::try_from_array(&keys, row)? {
+        key if key.is_null() => Ok(None),
+        key => value_of(&key).map(Some).ok_or_else(|| needs_plan("no test has this type")),
+    };
+    (0..keys.len()).map(value).collect()
+}
+
+/// Fails for more rows than a lookup returns.
+pub(crate) fn check_count(rows: usize) -> Result<(), Error> {
+    if rows <= LOOKUP_ROWS_MAX { Ok(()) } else { Err(needs_plan("the rows are too many")) }
+}
+
+/// Returns the error with which a lookup or a program leaves its query to a plan. No client sees it.
+pub(crate) fn needs_plan(reason: &str) -> Error {
+    Error::of("54000", reason)
+}

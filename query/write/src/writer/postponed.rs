@@ -1,0 +1,150 @@
+//! Group commit of keyed writes: a statement that is a transaction of its own *postpones* its only write, and hands it to a
+//! [group](super::append_group) as its commit.
+//!
+//! - Each member keeps its own tombstones with their own snapshot, so data nodes compare them as they would without the group.
+//! - Data nodes do not compare the tombstones of one transaction with each other. So a member whose places overlap those of an
+//!   earlier one stays out, and goes on after the group has ended.
+//! - The group asks all replicas once and waits for nobody. After a refusal it aborts, and each member writes by itself.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Instant,
+};
+
+use arrow::{array::RecordBatch, compute::concat_batches};
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::ids::ChunkId;
+use hypertide_runtime::Error;
+use hypertide_storage::{Tombstone, batch::bytes_of};
+
+use super::{CommitProgress, INLINE_BYTES_MAX, Place, Writer, append_group::GroupOutcome};
+use crate::{deliver::contended, refusal_backoff::WriteAssumption, row_places::has_keyless_rows};
+
+/// Greatest number of places of a member. All pairs of members are compared.
+const MEMBER_PLACES_MAX: usize = 64;
+
+/// The arguments of a [`Writer::replace`] in one chunk, which has not begun.
+#[derive(Debug)]
+pub(super) struct PostponedWrite {
+    pub(super) table: Arc<Table>,
+    chunk: ChunkId,
+    /// Never empty.
+    tombstones: Vec<(Chunk, Tombstone)>,
+    rows: Vec<RecordBatch>,
+    /// The chunk for the rows, which must be the one in which their keys are reserved.
+    found: HashMap<Place, ChunkId>,
+}
+
+impl Writer {
+    /// Like [`Writer::replace`], for the last write of a statement. If that [may postpone](super::StatementState::may_postpone) it, the
+    /// statement must call [`Writer::end_postponed`].
+    pub async fn replace_last(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: Vec<(Chunk, Tombstone)>,
+        rows: &[RecordBatch],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        assert!(self.statement.postponed.is_none(), "a write has followed the last one");
+        if let Some(chunk) = tombstones.first().map(|(chunk, _)| chunk.id)
+            && std::mem::take(&mut self.statement.may_postpone)
+            && self.may_join_group(table, &tombstones, rows)
+        {
+            let rows: Vec<_> = rows.iter().filter(|rows| rows.num_rows() > 0).cloned().collect();
+            for rows in &rows {
+                self.group_rows(table, rows, deadline).await?;
+            }
+            let mut chunks =
+                tombstones.iter().map(|(chunk, _)| &chunk.id).chain(self.shares.keys());
+            if chunks.all(|other| *other == chunk) {
+                let (table, found) = (Arc::clone(table), self.found.clone());
+                self.statement.postponed =
+                    Some(Arc::new(PostponedWrite { table, chunk, tombstones, rows, found }));
+                return Ok(());
+            }
+        }
+        self.replace(table, tombstones, rows, deadline).await
+    }
+
+    fn may_join_group(
+        &self,
+        table: &Table,
+        tombstones: &[(Chunk, Tombstone)],
+        rows: &[RecordBatch],
+    ) -> bool {
+        let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
+        let keys = &self.statement.keys;
+        table.hypertable().is_none()
+            && table.triggers.is_empty()
+            && !has_keyless_rows(table)
+            // Foreign keys lock their parents only after the rows are reserved.
+            && keys.added.is_empty()
+            && keys.removed.is_empty()
+            && places.sum::<Option<usize>>().is_some_and(|count| count <= MEMBER_PLACES_MAX)
+            && rows.iter().map(bytes_of).sum::<usize>() <= INLINE_BYTES_MAX
+            && self.has_scopes()
+            && self.lost_attempts().is_none()
+            && self.may_assume(table, WriteAssumption::NoCompetitor, rows)
+    }
+
+    /// Commits a postponed write in a group, and sets [`committed_at`](super::StatementState::committed_at). If that fails, does the
+    /// write as [`Writer::replace`] does.
+    pub async fn end_postponed(&mut self, deadline: Instant) -> Result<(), Error> {
+        let Some(write) = self.statement.postponed.take() else { return Ok(()) };
+        if !self.statement_locks().has_claim() {
+            match Box::pin(self.join_group(&write, deadline)).await {
+                GroupOutcome::Committed(index) => {
+                    self.progress = CommitProgress::Ended;
+                    self.statement.committed_at = Some(index);
+                    return Ok(());
+                }
+                GroupOutcome::Unknown(error) => return Err(error),
+                GroupOutcome::Alone => {}
+            }
+        }
+        Box::pin(self.replace(&write.table, write.tombstones.clone(), &write.rows, deadline)).await
+    }
+
+    /// Stores the postponed writes of a group on all replicas, in one round. Fails if one of them refuses.
+    pub(super) async fn store_postponed(
+        &mut self,
+        writes: &[Arc<PostponedWrite>],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let Some(PostponedWrite { table, .. }) = writes.first().map(Arc::as_ref) else {
+            return Ok(());
+        };
+        let mut tombstones = Vec::new();
+        for write in writes {
+            tombstones.extend_from_slice(&write.tombstones);
+            self.found.extend(write.found.clone());
+        }
+        tombstones.sort_by_key(|(_, one)| one.snapshot);
+        let rows =
+            concat_batches(&table.columns.to_arrow(), writes.iter().flat_map(|write| &write.rows))?;
+        self.waits = false;
+        if self.try_one_round(table, &tombstones, &[rows], BTreeMap::new(), deadline).await? {
+            return Ok(());
+        }
+        // Of several members, most have no competitor.
+        if writes.len() == 1 {
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
+        }
+        Err(contended("A replica has refused the rows of a group."))
+    }
+}
+
+impl PostponedWrite {
+    /// Returns true if both writes can be parts of one transaction.
+    pub(super) fn fits_beside(&self, other: &Self) -> bool {
+        #[cfg(feature = "bug_group_ignores_overlap")]
+        if hypertide_proto::planted::shown("bug_group_ignores_overlap") {
+            return self.chunk == other.chunk;
+        }
+        let overlaps = |(_, own): &(Chunk, Tombstone)| {
+            other.tombstones.iter().any(|(_, one)| own.overlaps(one))
+        };
+        self.chunk == other.chunk && !self.tombstones.iter().any(overlaps)
+    }
+}
