@@ -38,13 +38,20 @@ LOADS = {
     "upsert-update": ApplicationLoad(partial(write_loads.upsert_batches, updates=True), ["the same with `DO UPDATE`"]),
     "upsert-ordered": ApplicationLoad(
         partial(write_loads.upsert_batches, updates=True, ordered=True), ["the same with ascending times in each series"]),
+    "upsert-select": ApplicationLoad(
+        partial(write_loads.upsert_batches, updates=True, selected=True), ["`DO UPDATE` at random times, with rows from a SELECT"]),
     "panel": ApplicationLoad(
         read_loads.read_panels, ["a panel (one of 100 series, 3 hours by minute), as text with changing literals, 16 clients"]),
     "panel-mixed": ApplicationLoad(
         read_loads.read_panels_beside_inserts,
         ["the same with 2 clients, beside 2 that insert 100 rows at a time into its range", "these inserts"]),
+    "panel-computed": ApplicationLoad(
+        partial(read_loads.read_panels, computed=True), ["the panel with 16 clients, whose filter computes its series and its start"]),
+    "panel-computed-mixed": ApplicationLoad(
+        partial(read_loads.read_panels_beside_inserts, computed=True), ["the same with 2 clients, beside the inserts", "these inserts"]),
     "last-one": ApplicationLoad(
         read_loads.read_last_row, ["last row of one of {series:,} series, two rows each, just loaded, prepared, 1 client"]),
+    "last-computed": ApplicationLoad(partial(read_loads.read_last_row, computed=True), ["the same, named by an expression"]),
     "last-all": ApplicationLoad(read_loads.read_all_last_rows, ["last row of each of them"]),
 }
 

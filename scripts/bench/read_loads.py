@@ -25,44 +25,46 @@ def fill_panel_table(server: RunningServer) -> None:
     create_table(server, "dev text NOT NULL, a float8", "".join(lines))
 
 
-def panel_query(server: RunningServer, dev: str, past_hour: str) -> str:
+def panel_query(server: RunningServer, dev: str, past_hour: str, *, computed: bool = False) -> str:
     """Returns the query of a panel whose three hours reach beyond the newest row by `past_hour`, in minutes and seconds."""
     bucket = "time_bucket('1 minute', time)" if server.is_hypertide else "date_bin('1 minute', time, '2000-01-01')"
-    return (f"SELECT {bucket} AS minute, avg(a) FROM m WHERE dev = 'h{dev}' "
-            f"AND time BETWEEN '{START:%F}T03:{past_hour}+00' AND '{START:%F}T06:{past_hour}+00' GROUP BY 1 ORDER BY 1")
+    end = f"'{START:%F}T06:{past_hour}+00'"
+    series = f"'h' || {dev}" if computed else f"'h{dev}'"
+    start = f"timestamptz {end} - interval '3 hours'" if computed else f"'{START:%F}T03:{past_hour}+00'"
+    return f"SELECT {bucket} AS minute, avg(a) FROM m WHERE dev = {series} AND time BETWEEN {start} AND {end} GROUP BY 1 ORDER BY 1"
 
 
-def panel_script(server: RunningServer, clients: int) -> PgbenchScript:
+def panel_script(server: RunningServer, clients: int, computed: bool) -> PgbenchScript:
     variables = f"\\set dev random(0, {SERIES - 1})\n\\set s random(10, 59)\n\\set ms random(100, 999)\n"
-    return PgbenchScript(variables + panel_query(server, ":dev", "00:c:s.:ms"), clients, "simple")
+    return PgbenchScript(variables + panel_query(server, ":dev", "00:c:s.:ms", computed=computed), clients, "simple")
 
 
-def verify_panels(server: RunningServer) -> None:
+def verify_panels(server: RunningServer, computed: bool) -> None:
     for offset, dev in enumerate(range(0, SERIES, 11)):
         minutes = range(180 + offset, PANEL_MINUTES)
         rows = [(START + timedelta(minutes=minute), dev + minute + POSITION_MEAN) for minute in minutes]
-        server.expect(panel_query(server, str(dev), f"{offset:02}:00.000"), *rows)
+        server.expect(panel_query(server, str(dev), f"{offset:02}:00.000", computed=computed), *rows)
 
 
-def read_panels(server: RunningServer, size: LoadSize) -> float:
+def read_panels(server: RunningServer, size: LoadSize, *, computed: bool = False) -> float:
     fill_panel_table(server)
-    script = panel_script(server, 16)
+    script = panel_script(server, 16, computed)
     script.warm_up(server)
     result = script.run(server, size.seconds)
-    verify_panels(server)
+    verify_panels(server, computed)
     return result.rate
 
 
-def read_panels_beside_inserts(server: RunningServer, size: LoadSize) -> tuple[float, float]:
+def read_panels_beside_inserts(server: RunningServer, size: LoadSize, *, computed: bool = False) -> tuple[float, float]:
     """Returns the rates of the panels and of the inserts. The new rows lie in each panel's last minute, and keep its mean."""
     fill_panel_table(server)
-    readers = panel_script(server, 2)
+    readers = panel_script(server, 2, computed)
     rows = (f"('{START:%F} 05:59:59.:us+00', 'h{dev}', {dev + PANEL_MINUTES - 1 + POSITION_MEAN})" for dev in range(SERIES))
     writers = PgbenchScript(f"\\set us 100000 + :n % 900000\nINSERT INTO m VALUES {', '.join(rows)}", 2, "simple")
     readers.warm_up(server)
     with ThreadPoolExecutor() as pool:
         read, written = pool.map(lambda script: script.run(server, size.seconds), [readers, writers])
-    verify_panels(server)
+    verify_panels(server, computed)
     server.expect("SELECT count(*) FROM m", ((PANEL_MINUTES * ROWS_PER_MINUTE + written.statements) * SERIES,))
     return read.rate, written.rate
 
@@ -73,9 +75,10 @@ def fill_many_series(server: RunningServer, series: int) -> None:
     create_table(server, "dev int NOT NULL, a float8", rows)
 
 
-def read_last_row(server: RunningServer, size: LoadSize) -> float:
+def read_last_row(server: RunningServer, size: LoadSize, *, computed: bool = False) -> float:
     fill_many_series(server, size.many_series)
-    script = PgbenchScript(f"\\set dev random(0, {size.many_series - 1})\n{LAST_ROW.format(':dev')}", 1, "prepared")
+    query = LAST_ROW.format(":dev * 2 / 2" if computed else ":dev")
+    script = PgbenchScript(f"\\set dev random(0, {size.many_series - 1})\n{query}", 1, "prepared")
     result = script.run(server, size.seconds)
     for dev in range(0, size.many_series, size.many_series // 10 + 1):
         server.expect(LAST_ROW.format(dev), (LAST_TIME, dev, dev + 1))

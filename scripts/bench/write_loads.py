@@ -89,7 +89,7 @@ def insert_batches(server: RunningServer, size: LoadSize) -> float:
     return result.rate
 
 
-def upsert_batches(server: RunningServer, size: LoadSize, *, updates: bool, ordered: bool = False) -> float:
+def upsert_batches(server: RunningServer, size: LoadSize, *, updates: bool, ordered: bool = False, selected: bool = False) -> float:
     """Writes all series at a new time in each statement. Only the first one of each client conflicts, with the warm-up."""
     create_table(server, "dev int NOT NULL, a float8", has_key=True)
     # Only two fields of the time vary, since each costs pgbench time. They keep their numbers of digits.
@@ -97,9 +97,12 @@ def upsert_batches(server: RunningServer, size: LoadSize, *, updates: bool, orde
     clock = f"\\set tick {tick}\n\\set hour 10 + :tick / 900000\n\\set us 100000 + :tick % 900000\n"
     # Times ascend only for each client, so in order each has its own series.
     last_digit = ":client_id" if ordered else ""
-    rows = ", ".join(f"('{START:%F} :hour:00:00.:us+00', {dev}{last_digit}, :timed)" for dev in range(1, UPSERT_ROWS + 1))
+    stamp = f"'{START:%F} :hour:00:00.:us+00'"
+    rows = "VALUES " + ", ".join(f"({stamp}, {dev}{last_digit}, :timed)" for dev in range(1, UPSERT_ROWS + 1))
+    if selected:
+        rows = f"SELECT timestamptz {stamp}, dev, :timed FROM generate_series(1, {UPSERT_ROWS}) dev"
     action = "UPDATE SET a = excluded.a" if updates else "NOTHING"
-    script = PgbenchScript(f"{clock}INSERT INTO m VALUES {rows} ON CONFLICT (time, dev) DO {action}", 4, "simple")
+    script = PgbenchScript(f"{clock}INSERT INTO m {rows} ON CONFLICT (time, dev) DO {action}", 4, "simple")
     conflicts = script.warm_up(server)
     result = script.run(server, size.seconds)
     written = result.statements if updates else result.statements - conflicts

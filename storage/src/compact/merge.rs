@@ -115,20 +115,30 @@ impl<'a> Merge<'a> {
     fn finish(&self, added: Vec<EncodedSegment>) -> Result<(), Error> {
         let Self { inner, chunk, ref file, .. } = *self;
         let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        inner.check_open()?;
-        check_in_use(inner, chunk, file)?;
         let replaced = self.chosen.iter().map(|segment| segment.key().segment).collect();
         let (first, flushed) = (Some(self.name.segment), file.manifest().flushed);
-        let write = Write { first, added, replaced, ..Write::to(flushed) };
-        let written = file.write(file.header().spec, write)?;
-        let (manifest, stored) = (written.manifest(), written.stored());
-        {
-            let mut replicas = inner.replicas();
-            file.publish(written);
-            replicas.rewritten(chunk, stored);
-        }
-        save_manifest(inner, chunk, manifest)
+        write_in_place(inner, chunk, file, Write { first, added, replaced, ..Write::to(flushed) })
     }
+}
+
+/// Replaces segments of a file, whose flushed position stays. The caller holds the write lock.
+pub(super) fn write_in_place(
+    inner: &Inner,
+    chunk: ChunkId,
+    file: &Arc<ChunkFile>,
+    write: Write,
+) -> Result<(), Error> {
+    inner.check_open()?;
+    check_in_use(inner, chunk, file)?;
+    let written =
+        file.write(file.header().spec, Write { flushed: file.manifest().flushed, ..write })?;
+    let (manifest, stored) = (written.manifest(), written.stored());
+    {
+        let mut replicas = inner.replicas();
+        file.publish(written);
+        replicas.rewritten(chunk, stored);
+    }
+    save_manifest(inner, chunk, manifest)
 }
 
 /// Chooses the segments to merge, and reserves the memory for it. If memory is scarce, fewer segments are chosen.

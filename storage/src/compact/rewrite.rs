@@ -20,7 +20,7 @@ use hypertide_proto::{
 use super::band::{Bands, Target};
 use crate::{
     CompressionSpec, Error,
-    segment::{Effort, EncodeOptions, Segment, SegmentKey},
+    segment::{Effort, EncodeOptions, EncodedSegment, Segment, SegmentKey},
     store::{
         Inner,
         contain::contain,
@@ -151,13 +151,18 @@ fn run(inner: &Inner, chunk: ChunkId, goal: Goal) -> Result<(), Error> {
     if !purge && settled(&file, &goal) {
         return Ok(());
     }
+    let only_purges = matches!(goal, Goal::Purge);
     let goal = match (goal, file.header().compression) {
         (Goal::Purge, Some(Compression { spec, .. })) => Goal::Compress(spec),
         (Goal::Purge, None) => Goal::Decompress,
         (goal, _) => goal,
     };
-    inner.check_free(FLUSH_RESERVE_BYTES + file.manifest().bytes)?;
+    let bytes = file.manifest().bytes;
     let work = Work::begin(inner, (chunk, file), goal);
+    if only_purges && work.purge_in_place()? {
+        return Ok(());
+    }
+    inner.check_free(FLUSH_RESERVE_BYTES + bytes)?;
     let mut draft = inner.files.draft(chunk)?;
     let rows = work.fill(&mut draft)?;
     work.finish(draft, rows)
@@ -199,19 +204,19 @@ fn settled(file: &ChunkFile, goal: &Goal) -> bool {
 }
 
 /// A rewrite in progress.
-struct Work<'a> {
-    inner: &'a Inner,
-    chunk: ChunkId,
-    file: Arc<ChunkFile>,
+pub(super) struct Work<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) chunk: ChunkId,
+    pub(super) file: Arc<ChunkFile>,
     goal: Goal,
     /// The segments to rewrite. Flushes may add others to the file, but nobody else removes any.
-    segments: Segments,
+    pub(super) segments: Segments,
     /// The range of segment numbers reserved for the new segments.
-    numbers: (u64, u64),
+    pub(super) numbers: (u64, u64),
     /// The last commit in these segments.
     csn: Csn,
     /// The rows of all deletes up to this commit are dropped.
-    purged: Csn,
+    pub(super) purged: Csn,
 }
 
 impl<'a> Work<'a> {
@@ -243,40 +248,58 @@ impl<'a> Work<'a> {
             }
             return Ok(self.segments.iter().map(|segment| segment.rows()).sum());
         }
+        let compression = if let Goal::Compress(spec) = &self.goal { Some(spec) } else { None };
+        let (mut next, mut rows) = (self.numbers.0, 0);
+        for segments in by_schema(&self.segments) {
+            rows += self.encode(segments, compression, &mut next, |number, encoded| {
+                draft.add(number, &encoded)
+            })?;
+        }
+        Ok(rows)
+    }
+
+    /// Sorts and encodes the remaining rows of segments with one schema, under the numbers from `next` on. Returns the number
+    /// of these rows.
+    pub(super) fn encode(
+        &self,
+        segments: Vec<Arc<Segment>>,
+        compression: Option<&CompressionSpec>,
+        next: &mut u64,
+        mut put: impl FnMut(u64, EncodedSegment) -> Result<(), Error>,
+    ) -> Result<u64, Error> {
         let spec = self.file.header().spec;
-        let (order, how) = match &self.goal {
-            Goal::Compress(compression) => {
+        let (order, how) = match compression {
+            Some(compression) => {
                 let how = EncodeOptions { effort: Effort::Strong, keys: &compression.segment_by };
                 (compression.order(&spec), how)
             }
-            _ => {
+            None => {
                 let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
                 (natural(&spec), how)
             }
         };
         let deletes = Deletes::at(self.purged, [self.file.deletes()]);
-        let (mut next, mut rows) = (self.numbers.0, 0);
         let memory = self.inner.memory();
         let run_bytes_max = sorted_bytes_max(memory);
-        for segments in by_schema(&self.segments) {
-            let target = Target { order: &order, deletes: &deletes, run_bytes_max, memory };
-            let place = (self.file.as_ref(), self.chunk);
-            let Some(bands) = Bands::plan(place, segments, target)? else { continue };
-            for band in 0..bands.count() {
-                bands.read(band, |sorted| {
-                    rows += sorted.csns.len() as u64;
-                    let name = SegmentKey { file: self.file.manifest().file, segment: next };
-                    for encoded in encode_run(self.chunk, name, sorted, how)? {
-                        // Flushes use the same space meanwhile.
-                        self.inner.check_free(FLUSH_RESERVE_BYTES)?;
-                        draft.add(next, &encoded)?;
-                        next += 1;
-                    }
-                    self.inner.check_open()
-                })?;
-            }
+        let target = Target { order: &order, deletes: &deletes, run_bytes_max, memory };
+        let Some(bands) = Bands::plan((self.file.as_ref(), self.chunk), segments, target)? else {
+            return Ok(0);
+        };
+        let mut rows = 0;
+        for band in 0..bands.count() {
+            bands.read(band, |sorted| {
+                rows += sorted.csns.len() as u64;
+                let name = SegmentKey { file: self.file.manifest().file, segment: *next };
+                for encoded in encode_run(self.chunk, name, sorted, how)? {
+                    // Flushes use the same space meanwhile.
+                    self.inner.check_free(FLUSH_RESERVE_BYTES)?;
+                    put(*next, encoded)?;
+                    *next += 1;
+                }
+                self.inner.check_open()
+            })?;
         }
-        assert!(next <= self.numbers.1, "enough segment numbers were reserved");
+        assert!(*next <= self.numbers.1, "enough segment numbers were reserved");
         Ok(rows)
     }
 

@@ -3,7 +3,7 @@
 //! - A file is in use from the moment the manifest names it. Rows are written only after that.
 //! - Each write is one transaction that increments the generation, so that a file behind its manifest was rolled back.
 //! - Writes store redb's allocation state. Otherwise, after a crash, redb would read the whole file to restore it.
-//! - Segments replaced by a merge keep their extents until no scan reads them.
+//! - Segments replaced by a merge or a purge keep their extents until no scan reads them.
 //! - A file that is rebuilt (`draft.rs`) keeps the identity and takes the next generation. Whichever of the two files
 //!   has the name after a crash, it holds the same rows.
 
@@ -35,7 +35,7 @@ use crate::{
     ChunkSpec, Error,
     chunk::Stored,
     segment::{EncodedSegment, Segment, SegmentError, SegmentKey},
-    tables::{self, CommitRow, FORMAT, FileHeader, Manifest, Point},
+    tables::{self, CommitRow, Compressed, Compression, FORMAT, FileHeader, Manifest, Point},
     tombstone::{DeleteLog, DeleteRun},
 };
 
@@ -93,6 +93,29 @@ pub(crate) struct Write {
     pub(crate) reserved: Csn,
     /// The newly flushed commits.
     pub(crate) commits: Vec<CommitRow>,
+    /// Set if the new segments lack deleted rows. `deletes` then replaces all deletes of the file.
+    pub(crate) purged: Option<PurgedRows>,
+}
+
+/// The changes of a header by a purge.
+#[derive(Debug)]
+pub(crate) struct PurgedRows {
+    /// The last commit whose deleted rows are gone.
+    pub(crate) horizon: Csn,
+    pub(crate) count: u64,
+    pub(crate) compression: Option<Compression>,
+    pub(crate) compressed: Option<Compressed>,
+}
+
+impl PurgedRows {
+    fn apply_to(&self, header: &mut FileHeader) {
+        header.manifest.horizon = self.horizon;
+        header.manifest.removed += self.count;
+        header.manifest.compressed = self.compressed;
+        header.manifest.deletes = 0;
+        header.compression.clone_from(&self.compression);
+        header.deletes.clear();
+    }
 }
 
 impl Write {
@@ -108,6 +131,7 @@ impl Write {
             deletes: DeleteRun::default(),
             reserved: Csn(0),
             commits: Vec::new(),
+            purged: None,
         }
     }
 }
@@ -389,6 +413,7 @@ impl ChunkFile {
         header.garbage.extend(replaced.iter().map(|segment| garbage_of(segment)));
         let mut commits = History::at(header.manifest.flushed);
         commits.extend(write.commits.iter().copied());
+        write.purged.iter().for_each(|purged| purged.apply_to(&mut header));
         header.format = FORMAT;
         header.spec = spec;
         header.segment_next = header.segment_next.max(first + write.added.len() as u64);
@@ -402,7 +427,8 @@ impl ChunkFile {
         self.commit(&header, (first, &write, &commits), &dead)?;
         let busy = held.into_iter().filter(|segment| busy.contains(&segment.key().segment));
         let garbage = busy.chain(replaced).collect();
-        let deletes = self.deletes();
+        // Running scans keep the old log with the old segments.
+        let deletes = if write.purged.is_some() { Arc::default() } else { self.deletes() };
         // Scans may find these deletes before the write is published. Those that see the commits find the same deletes
         // among the rows in memory. If the commits are copied from another replica, these scans are refused until then.
         deletes.add_run(&write.deletes).expect("its lists were decoded above");
@@ -454,6 +480,9 @@ impl ChunkFile {
                 }
                 if !commits.commits().is_empty() {
                     history::append(&mut txn.open_table(tables::COMMITS)?, commits)?;
+                }
+                if write.purged.is_some() {
+                    txn.delete_table(tables::DELETES)?;
                 }
                 put_deletes(&txn, &write.deletes)?;
                 let mut head = txn.open_table(tables::HEADER)?;
@@ -590,7 +619,7 @@ impl Drop for ChunkFile {
 }
 
 /// Returns the encoded size of a segment that is not written yet, in bytes.
-pub(super) fn encoded_bytes(encoded: &EncodedSegment) -> u64 {
+pub(crate) fn encoded_bytes(encoded: &EncodedSegment) -> u64 {
     (encoded.header.len() + encoded.extents.iter().map(Vec::len).sum::<usize>()) as u64
 }
 

@@ -1,6 +1,6 @@
 //! Tests that need the inside of the store: rewrites beside flushes, many deletes, and files of other versions.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use arrow::array::{Int64Array, RecordBatch};
 use hypertide_proto::ids::{AccessId, Boot};
@@ -213,6 +213,65 @@ fn a_chunk_takes_more_single_deletes_than_a_scan_could_compare_one_by_one() {
     assert_eq!(report.rows, 2_050);
     assert_eq!(scan(&store, CHUNK, 5).expect("it is read"), 2_050);
     assert_eq!(store.inner.replicas().deletes_cost(CHUNK), 0);
+}
+
+#[test]
+fn a_few_deleted_rows_replace_only_their_segments() {
+    const ROWS: i64 = 60_000;
+    let dir = directory();
+    let config =
+        StoreConfig { memory_bytes: 8 << 20, version_age: Duration::ZERO, ..config(dir.path()) };
+    let mut store = ChunkStore::open(config.clone()).expect("it opens");
+    for seq in 1..=6 {
+        write(&store, CHUNK, seq, rows((seq as i64 - 1) * ROWS..seq as i64 * ROWS));
+        store.flush(&[]).expect("it is flushed");
+    }
+    let segments = |store: &ChunkStore| -> BTreeSet<u64> {
+        file(store, CHUNK).segments().iter().map(|segment| segment.key().segment).collect()
+    };
+    // The second round replaces a compressed segment, and the later ones also an uncompressed one.
+    for (seq, replaced) in [(7, 1), (8, 2), (9, 2), (10, 2)] {
+        if seq == 8 {
+            store.compress(CHUNK, CompressionSpec::default()).expect("it is compressed");
+        }
+        // The new row has its own segment, which the next round finds.
+        write(
+            &store,
+            CHUNK,
+            seq,
+            [deletes(seq - 1, seq as i64..seq as i64 + 1), rows(-1..0)].concat(),
+        );
+        store.flush(&[]).expect("it is flushed");
+        let (before, tail) = (segments(&store), seq.saturating_sub(8) as usize);
+        let (columns, predicate) = (numbers([]).schema(), Predicate::default());
+        let request = ScanRequest {
+            chunk: CHUNK,
+            last: Csn(0),
+            snapshot: Csn(seq),
+            own: None,
+            columns,
+            predicate,
+        };
+        let running = store.scan(request).expect("it starts");
+        rewrites::Rewrites::default().run(&store.inner, Instant::now());
+        assert_eq!(before.difference(&segments(&store)).count(), replaced + tail, "commit {seq}");
+        assert!(before.len() > replaced + tail);
+        assert_eq!(
+            running.map(|batch| batch.expect("it is read").num_rows()).sum::<usize>(),
+            6 * ROWS as usize
+        );
+        store.close();
+        drop(store);
+        store = ChunkStore::open(config.clone()).expect("it opens");
+        assert_eq!(store.inner.replicas().deletes_cost(CHUNK), 0);
+        assert_eq!(store.report(&[CHUNK])[0].rows, 6 * ROWS as u64);
+        assert_eq!(scan(&store, CHUNK, seq).expect("it is read"), 6 * ROWS as usize);
+        assert!(matches!(scan(&store, CHUNK, seq - 1), Err(Error::SnapshotTooOld { .. })));
+        assert_eq!(store.check(CHUNK).expect("it is checked").faults, []);
+    }
+    let (header, numbers) = (file(&store, CHUNK).header(), segments(&store));
+    assert_eq!(numbers.range(header.compression.expect("it stays").below..).count(), 3);
+    assert_eq!(header.manifest.compressed.expect("it stays").rows, 6 * ROWS as u64 - 3);
 }
 
 #[test]

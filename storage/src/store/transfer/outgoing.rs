@@ -56,7 +56,7 @@ pub(super) fn prepare(
     wanted: Wanted,
     deletes_bytes_max: usize,
 ) -> Result<Option<Outgoing>, Error> {
-    let (standing, source, header) = picture(inner, wanted.chunk)?;
+    let (standing, source, stored) = picture(inner, wanted.chunk)?;
     let applied = standing.applied;
     let least = wanted.from.map_or(wanted.to, |(csn, _)| csn.max(wanted.to));
     if applied.csn < least {
@@ -75,14 +75,14 @@ pub(super) fn prepare(
         delta_bytes(source.as_ref(), &standing.recent, delta.start().csn) <= DELTA_BYTES_MAX
     });
     // This replica may have purged deleted rows that the receiver still has.
-    let horizon = header.as_ref().map_or(Csn(0), |header| header.manifest.horizon);
+    let horizon = stored.as_ref().map_or(Csn(0), |(header, _)| header.manifest.horizon);
     let delta = delta.filter(|delta| horizon <= delta.start().csn);
     let whole = delta.is_none();
     let history = delta.unwrap_or(history);
     let start_at = if whole { Csn(0) } else { history.start().csn };
     let recent: Vec<Commit> =
         standing.recent.into_iter().filter(|commit| commit.csn > start_at).collect();
-    let mut heritage = heritage(header, &recent, (whole, source.as_ref()), start_at)?;
+    let mut heritage = heritage(stored, &recent, (whole, source.as_ref()), start_at)?;
     if inner.node.identity().format >= format_of(ClusterVersion::CONCURRENT_CLIENTS) {
         heritage.reservations = inner.replicas().recent_reservations(wanted.chunk, applied.csn);
     }
@@ -112,19 +112,17 @@ pub(super) fn prepare(
 
 /// Returns the state that the receiver inherits beside commits and segments.
 fn heritage(
-    header: Option<FileHeader>,
+    stored: Option<StoredState>,
     recent: &[Commit],
     (whole, source): (bool, Option<&Source>),
     from: Csn,
 ) -> Result<Heritage, Error> {
     let mut heritage = Heritage::default();
     let mut deletes = DeleteLog::default();
-    if let Some(FileHeader { manifest, compression, .. }) = header {
-        if let Some(source) = source {
-            // Flushes may have added later ones since the picture was taken.
-            let stored = from.next()..=manifest.flushed.csn;
-            deletes = source.file.deletes().filtered(|csn| stored.contains(&csn));
-        }
+    if let Some((FileHeader { manifest, compression, .. }, log)) = stored {
+        // Flushes may have added later ones since the picture was taken.
+        let flushed = from.next()..=manifest.flushed.csn;
+        deletes = log.filtered(|csn| flushed.contains(&csn));
         heritage.deleted = manifest.deleted;
         if whole {
             heritage.removed = manifest.removed;
@@ -144,8 +142,10 @@ fn heritage(
     Ok(heritage)
 }
 
-/// A replica's state in memory, its segments, and the header of its file.
-type Picture = (Standing, Option<Source>, Option<FileHeader>);
+/// A replica's state in memory, its segments, and the rest of its file.
+type Picture = (Standing, Option<Source>, Option<StoredState>);
+/// The header of a file, and the deletes that belong to its segments. A purge replaces all three.
+type StoredState = (FileHeader, Arc<DeleteLog>);
 
 fn picture(inner: &Inner, chunk: ChunkId) -> Result<Picture, Error> {
     loop {
@@ -166,14 +166,14 @@ fn picture(inner: &Inner, chunk: ChunkId) -> Result<Picture, Error> {
             inner.check_open()?;
             continue;
         }
-        let header = file.as_ref().map(|file| file.header());
+        let stored = file.as_ref().map(|file| (file.header(), file.deletes()));
         let source = file.map(|file| Source { segments: file.segments(), file });
         drop(replicas);
         if standing.damaged {
             let what = inner.replicas().wrong(chunk).unwrap_or_default().to_owned();
             return Err(Error::Damaged { chunk, what });
         }
-        return Ok((standing, source, header));
+        return Ok((standing, source, stored));
     }
 }
 
