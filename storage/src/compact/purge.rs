@@ -78,13 +78,6 @@ impl Work<'_> {
     /// Returns the segments to replace, in the order of their numbers; `None` if they are too large.
     fn choose_segments(&self, header: &FileHeader) -> Result<Option<Vec<Arc<Segment>>>, Error> {
         let below = header.compression.as_ref().map_or(0, |own| own.below);
-        let is_listed = |number: &u64| self.segments.iter().any(|own| own.key().segment == *number);
-        // A flush may be about to add such a segment, which would then count as compressed.
-        let has_staged =
-            header.garbage.iter().any(|(number, _)| (below..self.numbers.0).contains(number))
-                || self.file.segments().iter().any(|own| {
-                    own.key().segment < self.numbers.0 && !is_listed(&own.key().segment)
-                });
         let deletes = Deletes::at(self.purged, [self.file.deletes()]);
         let mut room =
             (header.manifest.bytes / REPLACED_SHARE).min(sorted_bytes_max(self.inner.memory()));
@@ -93,10 +86,8 @@ impl Work<'_> {
             let is_compressed = segment.key().segment < below;
             if (raises_bound && !is_compressed) || self.has_deleted_rows(segment, &deletes)? {
                 raises_bound |= is_compressed;
-                match room.checked_sub(segment.encoded_bytes()) {
-                    Some(left) if !(raises_bound && has_staged) => room = left,
-                    _ => return Ok(None),
-                }
+                let Some(left) = room.checked_sub(segment.encoded_bytes()) else { return Ok(None) };
+                room = left;
                 chosen.push(Arc::clone(segment));
             }
         }

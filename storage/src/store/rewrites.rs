@@ -16,6 +16,8 @@ use crate::compact::{self, Goal};
 
 /// Pause between two rounds.
 const TICK: Duration = Duration::from_millis(200);
+/// Time after which a file is copied without the old segments that a purge has left in it. People also delete rows to erase them.
+pub(super) const ERASE_DELAY: Duration = Duration::from_hours(6);
 
 /// Purges and merges chunks until the store is closed.
 pub(super) fn run_background(inner: &Inner) {
@@ -30,6 +32,8 @@ pub(super) fn run_background(inner: &Inner) {
 pub(super) struct Rewrites {
     /// Chunks without segments that qualify for a merge, with their number of segments at the last attempt.
     merged: BTreeMap<ChunkId, u64>,
+    /// Chunks whose files may still hold purged rows, with the time of the first such purge.
+    unerased: BTreeMap<ChunkId, Instant>,
 }
 
 impl Rewrites {
@@ -39,9 +43,15 @@ impl Rewrites {
         let purged = inner.due_purges(now);
         retries.retain_due(Task::Purge, || purged.iter().copied().collect());
         for chunk in purged.into_iter().take_while(|_| !inner.stop.stopped()) {
-            let purge = || compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO);
-            retries.run((Task::Purge, chunk), now, purge);
+            retries.run((Task::Purge, chunk), now, || {
+                compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO)?;
+                if inner.file(chunk)?.is_some_and(|file| !file.header().garbage.is_empty()) {
+                    self.unerased.entry(chunk).or_insert(now);
+                }
+                Ok(())
+            });
         }
+        self.erase_purged_rows(inner, now);
         let crowded = inner.replicas().crowded();
         retries.retain_due(Task::Merge, || crowded.keys().copied().collect());
         self.merged.retain(|chunk, _| crowded.contains_key(chunk));
@@ -57,6 +67,21 @@ impl Rewrites {
             if succeeded && after == Some(segments) {
                 self.merged.insert(chunk, segments);
             }
+        }
+    }
+
+    /// Copies one file that is due, so that merges need not wait for many.
+    fn erase_purged_rows(&mut self, inner: &Inner, now: Instant) {
+        let is_due =
+            |_: &ChunkId, since: &mut Instant| now.saturating_duration_since(*since) >= ERASE_DELAY;
+        let Some((chunk, _)) = self.unerased.extract_if(.., is_due).next() else { return };
+        let erased = inner.file(chunk).and_then(|file| match file.is_some() {
+            true => compact::rewrite(inner, chunk, Goal::Shrink, Duration::ZERO),
+            false => Ok(()),
+        });
+        if let Err(error) = erased {
+            tracing::warn!("cannot remove the bytes of purged rows from chunk {chunk}: {error}");
+            self.unerased.insert(chunk, now);
         }
     }
 }

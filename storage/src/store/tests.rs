@@ -275,6 +275,23 @@ fn a_few_deleted_rows_replace_only_their_segments() {
 }
 
 #[test]
+fn the_old_segment_of_a_purge_leaves_its_file_after_some_hours() {
+    let dir = directory();
+    let config = StoreConfig { version_age: Duration::ZERO, ..config(dir.path()) };
+    let store = ChunkStore::open(config).expect("it opens");
+    for (seq, parts) in (1..).zip([rows(0..10), rows(10..20), rows(20..30), deletes(3, 0..1)]) {
+        write(&store, CHUNK, seq, parts);
+        store.flush(&[]).expect("it is flushed");
+    }
+    let (mut rewrites, now) = (rewrites::Rewrites::default(), Instant::now());
+    for (waited, is_kept) in [(0, true), (1, true), (2, false)] {
+        rewrites.run(&store.inner, now + rewrites::ERASE_DELAY / 2 * waited);
+        assert_eq!(file(&store, CHUNK).read_extent(0, 0).is_ok(), is_kept, "{waited}");
+        assert_eq!(scan(&store, CHUNK, 4).expect("it is read"), 29);
+    }
+}
+
+#[test]
 fn a_busy_file_needs_no_repair_after_a_crash() {
     let dir = directory();
     let store = ChunkStore::open(config(dir.path())).expect("it opens");
