@@ -30,7 +30,7 @@ const fn bug(
     Bug { name, workload, faults, checkers, data: None }
 }
 
-const BUGS: [Bug; 15] = [
+const BUGS: [Bug; 18] = [
     bug("bug_no_dedupe", ("retry", "none"), &["C4"]),
     bug("bug_reply_before_apply", ("insert", "none"), &["C1", "C6"]),
     bug("bug_visible_per_chunk", ("insert", "none"), &["C3", "C5"]),
@@ -39,6 +39,9 @@ const BUGS: [Bug; 15] = [
     bug("bug_accept_stale_acks", ("insert", "move"), &["C1", "C5"]),
     bug("bug_truncate_on_checksum_error", ("insert", "flip,zero"), &["C1"]),
     bug("bug_forget_erases", ("caggs", "none"), &["C26"]),
+    bug("bug_group_ignores_overlap", ("upserts", "none"), &["C12"]),
+    bug("bug_index_drops_edge", ("counter", "kill"), &["C12"]),
+    bug("bug_sync_skips_deferred", ("counter", "power-all,kill-all"), &["C12"]),
     bug("bug_group_keeps_cancelled", ("small", "none"), &["C2"]),
     bug("bug_read_skips_buffer", ("small", "none"), &["C27"]),
     bug("bug_ordered_unchecked", ("keys", "none"), &["C11"]),

@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 42] = [
+const SCENARIOS: [(&str, &str, &str); 43] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -31,6 +31,7 @@ const SCENARIOS: [(&str, &str, &str); 42] = [
     ("keys", "keys", "kill,pause,network"),
     ("bank", "bank", "kill,pause,network"),
     ("counter", "counter", "kill,pause,network"),
+    ("upserts", "upserts", "kill,power,pause"),
     ("registers", "registers", "kill,pause,network"),
     ("caggs", "caggs", "kill,pause,move"),
     ("stall", "stall", "unread,kill"),

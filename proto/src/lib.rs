@@ -1,6 +1,7 @@
 //! Wire messages, and the value types that several Hypertide processes share.
 //!
 //! - [`ids`], [`time`], [`calendar`], [`schema`], [`predicate`], [`partition`], [`row_lock`] and [`decision`] hold plain values without I/O.
+//! - [`deferred_sync`] tells a coordinator which acknowledgements a crash can still undo. It is pure.
 //! - [`error`] defines the errors that travel between processes, and maps them to and from gRPC statuses.
 //! - [`version`] decides which programs may share a cluster.
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
@@ -18,6 +19,7 @@ pub mod calendar;
 pub mod call_stream;
 pub mod client;
 pub mod decision;
+pub mod deferred_sync;
 pub mod error;
 pub mod ids;
 pub mod partition;

@@ -10,9 +10,11 @@ from contextlib import ExitStack
 from typing import NamedTuple
 from urllib.request import urlopen
 
+import loads
 import servers
 from pgbench import PgbenchScript
 from servers import RunningServer
+from write_loads import LoadSize
 
 FLUSH_SECONDS_MAX = 180
 SCHEMA = [
@@ -75,6 +77,8 @@ LOADS = [
             "DELETE FROM jobs WHERE id = (SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING payload", 0.1, clients=4),
     KeyLoad("a PL/pgSQL function of one IF over 10,000 rows, 1 client", "SELECT sum(clamp(id)) FROM accounts WHERE id <= 10000", 0.5, clients=1),
 ]
+# The goals of other spellings of loads on hypertables, by their names in `loads.py`.
+SPELLINGS = {"upsert-select": 0.5, "panel-computed": 1, "panel-computed-mixed": 0.7, "last-computed": 0.1}
 
 
 def count_unflushed(server: RunningServer) -> float:
@@ -95,13 +99,13 @@ def await_flush(server: RunningServer) -> None:
         time.sleep(1)
 
 
-def measure_rates(server: RunningServer, loads: list[KeyLoad], options: argparse.Namespace) -> list[float]:
+def measure_rates(server: RunningServer, chosen: list[KeyLoad], options: argparse.Namespace) -> list[float]:
     """Fills the tables, and returns the transactions per second of each load."""
     server.execute(*(statement.replace("{rows}", str(options.rows)) for statement in SCHEMA))
     if server.is_hypertide:
         await_flush(server)
     rates = []
-    for load in loads:
+    for load in chosen:
         script = PgbenchScript(f"\\set k random(1, {options.rows})\n{load.text}", load.clients, "simple")
         script.warm_up(server)
         rates.append(script.run(server, options.seconds).rate)
@@ -114,19 +118,25 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=3, help="length of each load on each server")
     parser.add_argument("--only", default="", metavar="TEXT", help="runs the loads whose name contains this text")
     options = parser.parse_args()
-    loads = [load for load in LOADS if options.only in load.name]
-    if not loads:
+    chosen = [load for load in LOADS if options.only in load.name]
+    spellings = {name: goal for name, goal in SPELLINGS.items() if options.only in name}
+    if not chosen and not spellings:
         parser.error(f"no load has {options.only!r} in its name")
     servers.clean_up_on_sigterm()
-    with ExitStack() as cleanup:
-        hypertide = measure_rates(servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup), loads, options)
-    with ExitStack() as cleanup:
-        postgres = measure_rates(servers.start_postgres(cleanup), loads, options)
-    print("| Each second | Hypertide | PostgreSQL | Ratio | Goal |\n|---|--:|--:|--:|--:|")
-    for load, own, other in zip(loads, hypertide, postgres, strict=True):
-        print(f"| {load.name} | {own:,.{int(own < 10)}f} | {other:,.0f} | {own / other:.3f} | {load.goal} |")
-    reached = [own / other / load.goal for load, own, other in zip(loads, hypertide, postgres, strict=True)]
-    print(f"\nGeometric mean of ratio over goal: {statistics.geometric_mean(reached):.2f}")
+    binary = os.environ["HYPERTIDE_BIN"]
+    results = []
+    if chosen:
+        with ExitStack() as cleanup:
+            hypertide = measure_rates(servers.start_hypertide(binary, cleanup), chosen, options)
+        with ExitStack() as cleanup:
+            postgres = measure_rates(servers.start_postgres(cleanup), chosen, options)
+        results = [(load.name, own, other, load.goal) for load, own, other in zip(chosen, hypertide, postgres, strict=True)]
+    size = LoadSize(options.seconds, options.rows)
+    results += [(name, loads.measure(name, binary, size)[0], loads.measure(name, None, size)[0], goal) for name, goal in spellings.items()]
+    print("\n| Each second | Hypertide | PostgreSQL | Ratio | Goal |\n|---|--:|--:|--:|--:|")
+    for name, own, other, goal in results:
+        print(f"| {name} | {own:,.{int(own < 10)}f} | {other:,.0f} | {own / other:.3f} | {goal} |")
+    print(f"\nGeometric mean of ratio over goal: {statistics.geometric_mean(own / other / goal for _, own, other, goal in results):.2f}")
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
+    ops::{RangeBounds, RangeInclusive},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -105,12 +105,27 @@ pub(crate) struct Rows {
 #[derive(Debug)]
 struct Pending {
     parts: BTreeMap<(ChunkId, u32), Arc<Rows>>,
+    /// Memory of the parts.
+    bytes: usize,
     since: Instant,
     /// Number of a chunk's parts when the deletes among them were applied to the others (`chunk/own_deletes.rs`).
     own_applied: BTreeMap<ChunkId, usize>,
     own_views: OwnViews,
     /// Reservations that may not have been compared with all commits.
     doubtful: BTreeSet<(ChunkId, u32)>,
+    /// True if it began before the last restart, and so may have committed before that.
+    is_recovered: bool,
+}
+
+impl Pending {
+    /// Removes the parts in a range, and returns their keys.
+    fn remove_parts(&mut self, range: impl RangeBounds<(ChunkId, u32)>) -> Vec<PartKey> {
+        let removed = self.parts.extract_if(range, |_, _| true).map(|(_, rows)| {
+            self.bytes -= rows.charge.bytes();
+            rows.key
+        });
+        removed.collect()
+    }
 }
 
 /// A committed transaction's rows in one chunk.
@@ -166,7 +181,7 @@ struct Replica {
     /// The last commit whose places have given way to their range of time.
     widened: Csn,
     known: Csn,
-    /// The latest epoch among the commits, and a commit before which it had begun.
+    /// The latest epoch among the commits, and a commit before which it had begun and this node had started.
     epoch_start: Option<(Epoch, Csn)>,
     /// The reason why the whole replica is unusable.
     damaged: Option<String>,
@@ -314,11 +329,14 @@ impl Replicas {
         let pending = self.pending.entry(key.txn);
         let pending = pending.or_insert_with(|| Pending {
             parts: BTreeMap::new(),
+            bytes: 0,
             since: now,
             own_applied: BTreeMap::new(),
             own_views: OwnViews::default(),
             doubtful: BTreeSet::new(),
+            is_recovered: false,
         });
+        pending.bytes += rows.charge.bytes();
         pending.parts.insert((key.chunk, key.number), rows);
         undone
     }
@@ -338,6 +356,7 @@ impl Replicas {
         if pending.is_none() && lost.is_none() {
             return Decided::Unknown;
         }
+        let is_recovered = pending.as_ref().is_none_or(|pending| pending.is_recovered);
         let parts = pending.map(|pending| pending.parts).unwrap_or_default();
         let lost = lost.unwrap_or_default();
         let Fate::Committed { csn, links } = &decision.fate else {
@@ -368,6 +387,10 @@ impl Replicas {
             if !lost.is_empty() {
                 self.gone.entry(chunk).or_default().extend(keys.map(|key| (key, *csn)));
                 continue;
+            }
+            let epoch = parts.iter().map(|rows| rows.epoch).max().filter(|_| !is_recovered);
+            if epoch > replica.epoch_start.map(|(epoch, _)| epoch) {
+                replica.epoch_start = epoch.map(|epoch| (epoch, *csn));
             }
             replica.reserve(*csn, &parts);
             let commit = Commit::new(decision.txn, (*csn, prev), parts, now);
@@ -404,15 +427,20 @@ impl Replicas {
 
     /// Returns the memory that the pending rows of a transaction take.
     pub(crate) fn pending_bytes(&self, txn: TxnId) -> usize {
-        let parts = self.pending.get(&txn).into_iter().flat_map(|pending| pending.parts.values());
-        parts.map(|rows| rows.charge.bytes()).sum()
+        self.pending.get(&txn).map_or(0, |pending| pending.bytes)
     }
 
     /// Returns transactions with pending rows in any of these chunks (all chunks if empty), with the age of each.
     pub(crate) fn pending(&self, chunks: &[ChunkId], now: Instant) -> Vec<(TxnId, Duration)> {
         let chunks: BTreeSet<&ChunkId> = chunks.iter().collect();
         let concerned = |pending: &Pending| {
-            chunks.is_empty() || pending.parts.keys().any(|(chunk, _)| chunks.contains(chunk))
+            let has_parts =
+                |chunk: &&ChunkId| pending.parts.range(of_chunk(**chunk)).next().is_some();
+            match chunks.len() < pending.parts.len() {
+                _ if chunks.is_empty() => true,
+                true => chunks.iter().any(has_parts),
+                false => pending.parts.keys().any(|(chunk, _)| chunks.contains(chunk)),
+            }
         };
         let found = self.pending.iter().filter(|(_, pending)| concerned(pending));
         let found =
@@ -554,8 +582,7 @@ impl Replicas {
         self.release_gone(chunk, stored.flushed.csn, &mut released);
         for txn in txns {
             let Some(pending) = self.pending.get_mut(&txn) else { continue };
-            let parts = pending.parts.extract_if(of_chunk(chunk), |_, _| true);
-            released.parts.extend(parts.map(|(_, rows)| rows.key));
+            released.parts.extend(pending.remove_parts(of_chunk(chunk)));
         }
         self.pending.retain(|_, pending| !pending.parts.is_empty());
         released
@@ -572,8 +599,7 @@ impl Replicas {
         let mut released = self.release(chunk, gone.into_values());
         self.release_gone(chunk, Csn(u64::MAX), &mut released);
         for pending in self.pending.values_mut() {
-            let parts = pending.parts.extract_if(of_chunk(chunk), |_, _| true);
-            released.parts.extend(parts.map(|(_, rows)| rows.key));
+            released.parts.extend(pending.remove_parts(of_chunk(chunk)));
         }
         self.pending.retain(|_, pending| !pending.parts.is_empty());
         for keys in self.lost.values_mut() {

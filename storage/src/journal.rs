@@ -2,8 +2,8 @@
 //! commit.
 //!
 //! All changes that are queued while one group is being synced form the next group: one write and one fsync,
-//! after which all waiting callers are answered. Changes that no caller waits for (decisions, removals) join the next
-//! group, or are written alone after a short delay.
+//! after which all waiting callers are answered. Changes that no caller waits for (decisions, removals, parts with a
+//! deferred sync) join the next group, or are written alone after a short delay.
 //!
 //! - Changes reach the disk in the order they were submitted.
 //! - A write is acknowledged only after its group's fsync.

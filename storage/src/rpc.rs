@@ -132,6 +132,7 @@ impl Storage for Service {
             parts,
             deadline_ms,
             absent_keys,
+            defers_sync,
         } = request.into_inner();
         let member = self.member(&cluster)?;
         if !decisions.is_empty() {
@@ -146,7 +147,7 @@ impl Storage for Service {
             limit => Duration::from_millis(limit.into()).min(PREPARE_TIMEOUT),
         };
         self.require_absent(absent_keys).await?;
-        let preparing = self.node.store().prepare_witnessed(txn, parts?, &witnessed);
+        let preparing = self.node.store().prepare_witnessed(txn, parts?, &witnessed, defers_sync);
         let prepared = tokio::time::timeout(limit, preparing).await;
         let prepared = prepared.map_err(|_| {
             let message =
@@ -154,7 +155,10 @@ impl Storage for Service {
             RpcError::new(Code::DeadlineExceeded, message)
         })?;
         prepared.map_err(RpcError::from)?;
-        Ok(Response::new(messages::PrepareReply { rid: Some(rid.into()) }))
+        Ok(Response::new(messages::PrepareReply {
+            rid: Some(rid.into()),
+            boot: self.node.store().boot(),
+        }))
     }
 
     async fn decide(
@@ -254,7 +258,15 @@ impl Storage for Service {
         }
         let chunks = ids(chunks);
         let chunks = self.blocking(move |node| {
-            let sized = node.store().report(&chunks).into_iter().map(|of| sized(node, of));
+            let reports = node.store().report(&chunks);
+            let mut indexes =
+                if reports.is_empty() { Default::default() } else { node.store().index_sizes() };
+            let sized = reports.into_iter().map(|of| {
+                Ok(messages::ChunkReport {
+                    indexes: indexes.remove(&of.chunk).unwrap_or_default(),
+                    ..sized(node, of)?
+                })
+            });
             sized.collect::<Result<_, _>>()
         });
         Ok(Response::new(messages::ChunksReply { chunks: chunks.await? }))
@@ -475,6 +487,7 @@ fn report(report: ChunkReport) -> messages::ChunkReport {
         segments: report.segments,
         recent_rows: report.recent_rows,
         recent_bytes: report.recent_bytes,
+        indexes: Vec::new(),
         applied_csn: report.applied_csn.0,
         chain: report.chain.to_be_bytes().to_vec().into(),
         state: match report.state {

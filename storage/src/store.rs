@@ -27,6 +27,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Epoch, TableId, TxnId},
     predicate::Predicate,
+    wire::storage::IndexSize,
 };
 use serde::{Deserialize, Serialize};
 
@@ -155,6 +156,7 @@ pub(crate) struct Inner {
     pub(crate) writing: Mutex<()>,
     pub(crate) rewriting: compact::Rewriting,
     opened: Instant,
+    boot: u64,
     /// Snapshots whose old row versions are kept regardless of age.
     leases: lease::Leases,
     key_filters: key_lookup::KeyFilters,
@@ -220,15 +222,17 @@ impl ChunkStore {
 
     /// Writes parts to the journal and returns once they are durable. Idempotent by (transaction, chunk, number).
     pub async fn prepare(&self, txn: TxnId, parts: Vec<Part>) -> Result<(), Error> {
-        self.prepare_witnessed(txn, parts, &admit::WitnessedParts::new()).await
+        self.prepare_witnessed(txn, parts, &admit::WitnessedParts::new(), false).await
     }
 
-    /// Like [`ChunkStore::prepare`], for reservations that other replicas have compared with some commits.
+    /// Like [`ChunkStore::prepare`], for reservations that other replicas have compared with some commits. If it `defers_sync`, the
+    /// parts are durable only once a later call without that has returned.
     pub(crate) async fn prepare_witnessed(
         &self,
         txn: TxnId,
         parts: Vec<Part>,
         witnessed: &admit::WitnessedParts,
+        defers_sync: bool,
     ) -> Result<(), Error> {
         let inner = &self.inner;
         inner.check_open()?;
@@ -237,8 +241,15 @@ impl ChunkStore {
         if !admit::only_undoes(&parts) {
             inner.check_free(inner.config.space_reserve_bytes / share)?;
         }
-        let durable = inner.admit(inner.receive_parts(txn, parts).await?, witnessed)?;
-        durable.await.map_err(|_| inner.ended())
+        match inner.admit(inner.receive_parts(txn, parts).await?, witnessed, defers_sync)? {
+            Some(durable) => durable.await.map_err(|_| inner.ended()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a number that differs each time the store is opened, and is never 0.
+    pub(crate) fn boot(&self) -> u64 {
+        self.inner.boot
     }
 
     /// Applies commits and aborts decided by the Raft log, and ignores unknown transactions. The rows are visible to
@@ -479,6 +490,11 @@ impl ChunkStore {
     #[must_use]
     pub fn index_bytes(&self) -> usize {
         self.inner.files.caches().indexes.bytes()
+    }
+
+    /// Returns the memory of the indexes of each chunk.
+    pub(crate) fn index_sizes(&self) -> BTreeMap<ChunkId, Vec<IndexSize>> {
+        self.inner.files.caches().indexes.sizes()
     }
 
     /// Reports the replicas of these chunks (all if empty).
@@ -741,8 +757,8 @@ fn visible(view: View, stored: Option<Arc<DeleteLog>>, snapshot: Csn) -> Result<
     let committed = recent.iter();
     deletes.add_missing(committed.filter_map(|(csn, rows)| Some((*csn, rows.tombstone.as_ref()?))));
     let mut logs: Vec<_> = stored.into_iter().chain([deletes]).collect();
-    if let Some(views) = own_views {
-        let own = views.view_of(&own)?;
+    if let Some((views, earlier)) = own_views {
+        let own = views.extend(earlier, &own)?;
         logs.push(own.deletes);
         recent.extend(own.rows.into_iter().map(|rows| (Csn(u64::MAX), rows)));
     }

@@ -2,6 +2,8 @@
 //! least the number of increments acknowledged before the read, and at most the number of those started by its end.
 //! The same holds for the rows of a sweep, which sees its own increment.
 
+use std::collections::BTreeMap;
+
 use super::{Verdict, evidence::Evidence, violation};
 use crate::{
     history::{Action, Answer, Op, Outcome},
@@ -13,11 +15,17 @@ use crate::{
 
 pub(super) fn check(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::new("C12", "no update is lost or applied twice");
+    let mut increments: BTreeMap<u64, Vec<&Op>> = BTreeMap::new();
+    for op in evidence.ops.iter().filter(|op| op.outcome != Outcome::Fail) {
+        if let Action::Count { counter, .. } = op.action {
+            increments.entry(counter).or_default().push(op);
+        }
+    }
     for op in &evidence.ops {
         match (&op.action, &op.answer) {
             (Action::Balances, Answer::Pairs { pairs, .. }) => balances(op.id, pairs, &mut verdict),
             (Action::Counters, Answer::Pairs { pairs, .. }) => {
-                counters(evidence, op, pairs, &mut verdict);
+                counters(&increments, op, pairs, &mut verdict);
             }
             (Action::Transfer { .. }, Answer::Written { rows, .. }) => {
                 written(op, *rows, 2, &mut verdict);
@@ -71,20 +79,21 @@ fn balances(id: u64, pairs: &[(u64, i64)], verdict: &mut Verdict) {
     });
 }
 
-fn counters(evidence: &Evidence, read: &Op, pairs: &[(u64, i64)], verdict: &mut Verdict) {
+fn counters(
+    increments: &BTreeMap<u64, Vec<&Op>>,
+    read: &Op,
+    pairs: &[(u64, i64)],
+    verdict: &mut Verdict,
+) {
     let every: Vec<u64> = pairs.iter().map(|(key, _)| *key).collect();
     let wanted: Vec<u64> = (0..COUNTERS).collect();
     verdict.fact(every == wanted, || {
         violation(format_args!("read {} returned the counters {every:?}", read.id), &[read.id])
     });
     for (key, value) in pairs {
-        let of_counter = |op: &&Op| {
-            matches!(op.action, Action::Count { counter, .. } if counter == *key)
-                && op.outcome != Outcome::Fail
-                && op.start_us <= read.end_us
-        };
         let (mut least, mut most) = (0_i64, 0_i64);
-        for op in evidence.ops.iter().filter(of_counter) {
+        for op in increments.get(key).into_iter().flatten().filter(|op| op.start_us <= read.end_us)
+        {
             most += 1;
             least += i64::from(op.outcome == Outcome::Ok && op.end_us < read.start_us);
         }
@@ -152,13 +161,14 @@ mod tests {
         add(&mut plant, (0, 10), Outcome::Ok);
         add(&mut plant, (0, 10), Outcome::Info);
         add(&mut plant, (0, 10), Outcome::Fail);
+        let all = |first| [vec![first], vec![0; COUNTERS as usize - 1]].concat();
         for value in [1, 2] {
-            read(&mut plant, (20, 30), Action::Counters, &[value, 0, 0]);
+            read(&mut plant, (20, 30), Action::Counters, &all(value));
         }
         assert_eq!(plant.verdict("C12").found, 0);
-        read(&mut plant, (20, 30), Action::Counters, &[0, 0, 0]);
+        read(&mut plant, (20, 30), Action::Counters, &all(0));
         assert_eq!(plant.verdict("C12").found, 1, "lost");
-        read(&mut plant, (20, 30), Action::Counters, &[3, 0, 0]);
+        read(&mut plant, (20, 30), Action::Counters, &all(3));
         assert_eq!(plant.verdict("C12").found, 2, "doubled, or of one that failed");
         read(&mut plant, (20, 30), Action::Counters, &[1, 0]);
         assert_eq!(plant.verdict("C12").found, 3);

@@ -362,9 +362,12 @@ mod tests {
             let pairs = source.appends(wid).into_iter();
             pairs.map(|(key, value)| (key, value.cast_signed())).collect::<Vec<_>>()
         };
+        let counters = |first, second| {
+            (0..COUNTERS).zip([first, second].into_iter().chain(std::iter::repeat(0))).collect()
+        };
         let whole = Restored {
             lists: values(7),
-            counters: vec![(0, 1), (1, 1), (2, 0)],
+            counters: counters(1, 1),
             accounts: (0..ACCOUNTS).map(|key| (key, BALANCE)).collect(),
             uids: runs(&uids),
             ..plant.evidence.closing.backups.restored[0].clone()
@@ -377,8 +380,8 @@ mod tests {
         assert_eq!(found(whole.clone()), 0);
         assert_eq!(found(Restored { lists: Vec::new(), ..whole.clone() }), 1);
         assert_eq!(found(Restored { lists: [values(7), values(8)].concat(), ..whole.clone() }), 1);
-        assert_eq!(found(Restored { counters: vec![(0, 2), (1, 0), (2, 0)], ..whole.clone() }), 1);
-        assert_eq!(found(Restored { counters: vec![(0, 1), (1, 2), (2, 0)], ..whole.clone() }), 1);
+        assert_eq!(found(Restored { counters: counters(2, 0), ..whole.clone() }), 1);
+        assert_eq!(found(Restored { counters: counters(1, 2), ..whole.clone() }), 1);
         let accounts = (0..ACCOUNTS).map(|key| (key, BALANCE - 1)).collect();
         assert_eq!(found(Restored { accounts, ..whole }), 1);
     }

@@ -22,14 +22,22 @@ pub(super) fn before_commit(failure: Failure) -> Failure {
 impl Client {
     pub(super) async fn put(&self, wid: u64, rule: Rule) -> Result<Answer, Failure> {
         let value = |(key, value): (u64, u64)| format!("({}, {key}, {value})", day(3, key));
-        let values: Vec<String> = self.source.puts(wid, rule).into_iter().map(value).collect();
+        let mut puts = self.source.puts(wid, rule);
+        puts.sort_unstable();
+        let values: Vec<String> = puts.into_iter().map(value).collect();
         let conflict = match rule {
             Rule::Upsert => " ON CONFLICT (time, key) DO UPDATE SET value = EXCLUDED.value",
             Rule::Ignore => " ON CONFLICT (time, key) DO NOTHING",
             Rule::Strict => "",
         };
-        let sql = format!("INSERT INTO keyed VALUES {}{conflict}", values.join(", "));
-        let rows = self.changed(&sql).await?;
+        let insert = |values: &str| format!("INSERT INTO keyed VALUES {values}{conflict}");
+        if wid.is_multiple_of(3) {
+            let statements: Vec<String> = values.iter().map(|row| insert(row)).collect();
+            return self
+                .block(&Vec::from_iter(statements.iter().map(String::as_str)), Duration::ZERO)
+                .await;
+        }
+        let rows = self.changed(&insert(&values.join(", "))).await?;
         Ok(self.written(rows).await)
     }
 
@@ -64,7 +72,10 @@ impl Client {
             return self.hold_counter(&sql, held).await;
         }
         if block {
-            return self.block(&[&sql], held).await;
+            let key = format!("(SELECT key FROM counter_names WHERE name = md5('{counter}'))");
+            return self
+                .block(&[&format!("UPDATE counters SET value = value + 1 WHERE key = {key}")], held)
+                .await;
         }
         // The two forms commit in different kinds of groups.
         let upsert = format!(

@@ -10,3 +10,12 @@ pub(super) const WORKLOAD: Workload = Workload {
     conduct: ClientConduct::Patient,
     mix: &[(Kind::Count, 55), (Kind::Counters, 45)],
 };
+
+/// Upserts that commit in groups. A group forms only if several reach one access node, and commits only if nobody holds its rows.
+pub(super) const UPSERTS: Workload = Workload {
+    name: "upserts",
+    about: "upserts of many clients at one access node increment counters",
+    times: Times::Spread,
+    conduct: ClientConduct::Crowding,
+    mix: &[(Kind::Upsert, 80), (Kind::Count, 2), (Kind::Counters, 18)],
+};

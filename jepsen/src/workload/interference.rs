@@ -126,6 +126,7 @@ pub(super) const ALL: Workload = Workload {
         (Kind::Transfer, 8),
         (Kind::Balances, 6),
         (Kind::Count, 8),
+        (Kind::Upsert, 6),
         (Kind::Counters, 6),
         (Kind::Swap, 8),
         (Kind::Registers, 4),

@@ -16,7 +16,7 @@
 //! | [`squeeze`] | `compress_chunk` and `decompress_chunk` under load |
 //! | [`keys`] | unique keys: DO UPDATE, DO NOTHING, and duplicate key errors |
 //! | [`bank`] | UPDATE transfers money between accounts |
-//! | [`counter`] | UPDATE increments counters |
+//! | [`counter`] | UPDATE increments counters; upserts of many clients at one access node do so, too |
 //! | [`hold`] | the same, also in long transaction blocks |
 //! | [`registers`] | transaction blocks that read two registers and write one |
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
@@ -107,6 +107,8 @@ pub(crate) enum Kind {
     Count,
     /// Increment of a counter in a long transaction block.
     Hold,
+    /// Increment of one of many counters by an upsert.
+    Upsert,
     /// Read of counters.
     Counters,
     /// Read of two registers and write of one, in one transaction.
@@ -202,7 +204,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 34] = [
+pub(crate) const WORKLOADS: [Workload; 35] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -217,6 +219,7 @@ pub(crate) const WORKLOADS: [Workload; 34] = [
     keys::WORKLOAD,
     bank::WORKLOAD,
     counter::WORKLOAD,
+    counter::UPSERTS,
     hold::WORKLOAD,
     registers::WORKLOAD,
     mixed::WORKLOAD,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     ClientConduct, Kind, Workload,
-    rows::{BASE_US, CHUNK_US, COUNTERS, DAYS, HOUR_US, SERIES, Source},
+    rows::{BASE_US, BUSY_COUNTERS, CHUNK_US, COUNTERS, DAYS, HOUR_US, SERIES, Source},
 };
 use crate::{
     history::{Action, EntryTable, Filter, MigrationForm, Path, RollupView, Rule},
@@ -59,7 +59,7 @@ impl Next {
             conduct: workload.conduct,
             holds_snapshots: client % 2 == 1,
             is_loader: client == 1,
-            counters: if client == 0 && workload.does(Kind::Hold) { 1 } else { COUNTERS },
+            counters: if client == 0 && workload.does(Kind::Hold) { 1 } else { BUSY_COUNTERS },
             rng: Rng::new(source.seed, 10 + client),
         }
     }
@@ -104,7 +104,7 @@ impl Next {
             Kind::Transfer => Action::Transfer { wid, block: self.rng.chance(50) },
             Kind::Balances => Action::Balances,
             Kind::Hold if self.holds_snapshots => {
-                let counter = self.rng.range(1, COUNTERS);
+                let counter = self.rng.range(1, BUSY_COUNTERS);
                 let held_ms = self.rng.range(HELD_MS.0, HELD_MS.1);
                 Action::Count { counter, block: true, held_ms }
             }
@@ -112,6 +112,7 @@ impl Next {
                 let counter = self.rng.range(0, self.counters);
                 Action::Count { counter, block: self.rng.chance(50), held_ms: 0 }
             }
+            Kind::Upsert => self.upsert(),
             Kind::Counters => Action::Counters,
             Kind::Swap => Action::Swap { wid },
             Kind::Registers => Action::Registers,
@@ -154,6 +155,12 @@ impl Next {
     /// Returns true if the client now goes back to the first access node.
     pub(crate) fn rejoins_crowd(&mut self) -> bool {
         self.conduct == ClientConduct::Crowding && self.rng.chance(REJOIN_PERCENT)
+    }
+
+    /// Returns an increment of an odd counter, for which a client sends an upsert.
+    fn upsert(&mut self) -> Action {
+        let counter = self.rng.range(BUSY_COUNTERS, COUNTERS) | 1;
+        Action::Count { counter, block: false, held_ms: 0 }
     }
 
     /// Returns a claim of the key that the other clients reach soon after its snapshot.

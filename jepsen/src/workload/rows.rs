@@ -29,8 +29,9 @@ pub(crate) const APPENDS_MAX: u64 = 4;
 pub(crate) const ACCOUNTS: u64 = 6;
 /// Initial balance of an account.
 pub(crate) const BALANCE: i64 = 1_000;
-/// Number of counters.
-pub(crate) const COUNTERS: u64 = 3;
+/// Number of counters, and of the first ones, for which all forms of an increment compete.
+pub(crate) const COUNTERS: u64 = 100;
+pub(crate) const BUSY_COUNTERS: u64 = 3;
 /// Number of registers.
 pub(crate) const REGISTERS: u64 = 5;
 /// Number of lists in use at one time.

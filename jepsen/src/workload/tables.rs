@@ -19,6 +19,8 @@ pub(crate) const WIDE_NOTE: &str = "0123456789012345678901234567890123456789";
 pub(crate) const SKEWED_CHUNKS: u64 = 8;
 /// Number of rows of the skewed table, enough bytes to start rebalancing.
 const SKEWED_ROWS: u64 = 80_000;
+/// Number of names of counters, enough for a segment to get an index.
+const COUNTER_NAMES: u64 = 30_000;
 /// Columns of a table of keys and values, beside the time.
 pub(crate) const PAIR_COLUMNS: &str = "key bigint, value bigint";
 /// The same with a unique key.
@@ -73,7 +75,9 @@ fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
         (Kind::Enter, "ledger", PAIR_COLUMNS, "key"),
     ] {
         if workload.does(kind) {
-            script.extend(define(table, columns, space));
+            // With an odd seed, the keys are those of an ordinary table.
+            let statements = if kind == Kind::Put && config.seed % 2 == 1 { 1 } else { 2 };
+            script.extend(define(table, columns, space).into_iter().take(statements));
         }
     }
     for (kind, table, count, value) in [
@@ -88,6 +92,7 @@ fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
             // An ordinary table, so that concurrent increments commit in groups.
             let columns = "time timestamptz NOT NULL, key bigint PRIMARY KEY, value bigint";
             script.push(format!("CREATE TABLE {table} ({columns})"));
+            script.extend(define_counter_names());
         } else {
             script.extend(define(table, PAIR_COLUMNS, "key"));
         }
@@ -96,6 +101,16 @@ fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
         script.push(format!("INSERT INTO {table} VALUES {}", rows.join(", ")));
     }
     script
+}
+
+/// Returns the statements that give each counter a name, among so many others that only an index finds its row quickly.
+fn define_counter_names() -> [String; 2] {
+    [
+        "CREATE TABLE counter_names (name text PRIMARY KEY, key bigint)".to_owned(),
+        format!(
+            "INSERT INTO counter_names SELECT md5(n::text), n FROM generate_series(0, {COUNTER_NAMES}) AS s (n)"
+        ),
+    ]
 }
 
 fn large_tables(config: &Config, workload: &Workload) -> Vec<String> {

@@ -36,6 +36,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::NodeId,
 };
+use hypertide_runtime::statistics::IndexCounters;
 
 use super::{
     ChunkScanExec, RemoteFragmentExec, StatementContext,
@@ -139,19 +140,34 @@ impl RemoteFragmentExec {
         if pieces.iter().any(|piece| self.is_fragile(&piece.fragment, &statement)) {
             statement.attempt.mark_fragile();
         }
-        if partition == 0 {
-            let database = statement.snapshot.image.catalog.database_id();
-            for scan in self.scans() {
-                statement
-                    .statistics
-                    .count_in_table(database, scan.spec().table, |table| table.scans += 1);
+        let database = statement.snapshot.image.catalog.database_id();
+        let statistics = Arc::clone(&statement.statistics);
+        let mut indexed = None;
+        for spec in self.scans().iter().map(|scan| scan.spec()) {
+            let names: Vec<String> = spec.used_indexes().into_iter().map(str::to_owned).collect();
+            if partition == 0 {
+                statistics.count_in_table(database, spec.table, |table| table.scans += 1);
+                statistics.count_in_indexes(
+                    database,
+                    spec.table,
+                    &names,
+                    IndexCounters { scans: 1, rows: 0 },
+                );
             }
+            indexed.get_or_insert((spec.table, names));
         }
         let rows = stream::iter(pieces).then(move |piece| {
             let (fragment, context) = (Arc::clone(&self), Arc::clone(&context));
             fragment.run_piece(piece, context)
         });
-        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows.try_flatten())))
+        // The rows of a join count for its first table.
+        let rows = rows.try_flatten().inspect_ok(move |rows| {
+            let counts = IndexCounters { scans: 0, rows: rows.num_rows() as u64 };
+            indexed.iter().for_each(|(table, names)| {
+                statistics.count_in_indexes(database, *table, names, counts)
+            });
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rows)))
     }
 
     fn pieces(&self, partition: usize) -> Result<Vec<Piece>> {

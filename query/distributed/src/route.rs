@@ -27,7 +27,7 @@ pub struct ScanChunk {
     /// Number of committed rows, according to the catalog.
     pub rows: u64,
     /// Last commit, according to the catalog; 0 if there is none.
-    pub(crate) last: Csn,
+    pub last: Csn,
 }
 
 impl ScanChunk {

@@ -19,7 +19,7 @@ pub(crate) mod writer_loan;
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Table, Trigger};
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::{Action, Conflict, MergeKind};
@@ -70,6 +70,19 @@ impl<'a> PlannedEvents<'a> {
             },
             None => Self::only(TriggerEvent::Insert),
         }
+    }
+
+    /// Returns true if a table has a trigger for one of the changes, even a disabled one.
+    pub(crate) fn may_fire(&self, table: &Table) -> bool {
+        table
+            .triggers
+            .iter()
+            .any(|trigger| self.events.iter().any(|event| self.concerns(table, trigger, *event)))
+    }
+
+    fn concerns(&self, table: &Table, trigger: &Trigger, event: TriggerEvent) -> bool {
+        trigger.rule.clauses.events.contains(&event)
+            && (event != TriggerEvent::Update || firing::watches(table, trigger, self.assigned))
     }
 
     pub(crate) fn of(action: &'a Action) -> Self {

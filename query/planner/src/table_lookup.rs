@@ -1,5 +1,5 @@
 //! The one way to a few rows of an ordinary table without a plan. It serves [row programs](super::row_program), checks of unique
-//! keys, and groups of changes by key.
+//! and foreign keys, and groups of changes by key.
 //!
 //! A *key* is a column or an expression over columns, in a form whose values compare as those of zone maps do.
 
@@ -12,7 +12,7 @@ use arrow::{
 use datafusion::{
     catalog::{Session as _, TableProvider as _},
     common::{DFSchema, ScalarValue},
-    logical_expr::{Expr, ExprSchemable as _, lit},
+    logical_expr::{Expr, ExprSchemable as _, ident, lit},
 };
 use hypertide_distributed::{
     ScanIndex, ScanOrder, ScanSpec,
@@ -21,8 +21,12 @@ use hypertide_distributed::{
     scanned_field,
 };
 use hypertide_meta::catalog::Table;
-use hypertide_proto::predicate::{Test, Value};
-use hypertide_runtime::Error;
+use hypertide_proto::{
+    ids::Csn,
+    predicate::{Test, Value},
+    schema::Column,
+};
+use hypertide_runtime::{Error, statistics::IndexCounters};
 use hypertide_sql::{
     functions::call::{KernelCalls, TypedExpr, comparison_keys},
     pg_types::pg_type::PgType,
@@ -42,8 +46,10 @@ const UNINDEXED_ROWS_MAX: u64 = 1 << 16;
 pub struct TableLookup {
     table: StoredTable,
     shape: LookupShape,
-    /// For each key, true if an index serves it.
-    are_indexed: Vec<bool>,
+    /// For each key, the name of the index that serves it.
+    indexes: Vec<Option<String>>,
+    /// The same for the order.
+    order_index: Option<String>,
 }
 
 impl TableLookup {
@@ -53,6 +59,21 @@ impl TableLookup {
         let keys: Vec<Expr> =
             keys.iter().map(|key| as_key(key.clone(), &stored)).collect::<Option<_>>()?;
         Self::new(stored, &Vec::from_iter(0..table.columns.columns.len()), &keys, None, ctx)
+    }
+
+    /// Creates a lookup of some columns by their values; `None` unless data nodes can test all of them.
+    pub fn of_columns(table: &Table, columns: &[&Column], ctx: &QueryContext) -> Option<Self> {
+        let stored = StoredTable::new(table);
+        let key = |column: &&Column| {
+            as_key(
+                comparable(ident(&column.name), PgType::of_column(column.column_type)).ok()?,
+                &stored,
+            )
+        };
+        let keys: Vec<Expr> = columns.iter().map(key).collect::<Option<_>>()?;
+        let positions: BTreeSet<usize> =
+            columns.iter().filter_map(|column| table.columns.position(&column.name)).collect();
+        Self::new(stored, &Vec::from_iter(positions), &keys, None, ctx)
     }
 
     /// Creates a lookup of the columns at these positions, which include those that the keys and the order read.
@@ -76,21 +97,27 @@ impl TableLookup {
         spec.order = order;
         let columns = Schema::new(spec.columns.iter().map(scanned_field).collect::<Vec<_>>());
         let columns = DFSchema::try_from(columns).ok()?;
-        let (mut compiled, mut are_indexed) = (Vec::new(), Vec::new());
+        let (mut compiled, mut indexes) = (Vec::new(), Vec::new());
         for key in keys {
             let physical = ctx.create_physical_expr(key.clone(), &columns).ok()?;
-            are_indexed.push(match key.try_as_col() {
-                Some(column) => spec.index_on(&column.name).is_some(),
-                None => lookup_of(&physical, Test::IsNotNull, &spec).ok()?.is_some(),
+            indexes.push(match key.try_as_col() {
+                Some(column) => spec.index_on(&column.name).map(str::to_owned),
+                None => lookup_of(&physical, Test::IsNotNull, &spec).ok()?.map(|own| own.index),
             });
             compiled.push(physical);
         }
-        Some(Self { table, shape: LookupShape::new(spec, compiled).ok()?, are_indexed })
+        let order_index =
+            spec.order.as_ref().and_then(|order| spec.index_on(&order.column)).map(str::to_owned);
+        Some(Self { table, shape: LookupShape::new(spec, compiled).ok()?, indexes, order_index })
     }
 
     /// Returns true if an index serves the key at a position.
     pub(crate) fn is_indexed(&self, key: usize) -> bool {
-        *self.are_indexed.get(key).expect("it is a key's position")
+        self.index_of(key).is_some()
+    }
+
+    fn index_of(&self, key: usize) -> Option<&str> {
+        self.indexes.get(key).expect("it is a key's position").as_deref()
     }
 
     /// Returns the rows whose keys each have one of their values, which are not [`comparable`] yet; `None` if the caller must
@@ -127,21 +154,37 @@ impl TableLookup {
         let (chunks, _) = self.table.chunks_among(&[], statement, &|_| true)?;
         let is_never =
             |(_, test): &(usize, Test)| matches!(test, Test::In(values) if values.is_empty());
-        if chunks.is_empty() || wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
+        let own = statement.snapshot.own.as_ref();
+        let is_empty = chunks.iter().all(|chunk| {
+            chunk.last == Csn(0) && own.is_none_or(|own| own.of_chunk(chunk.id).parts == 0)
+        });
+        if is_empty || wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
             return Ok(RecordBatch::new_empty(Arc::clone(&self.shape.schema)));
         }
+        let supported = wanted.tests.iter().filter(|(_, test)| IndexLookup::supports(test));
+        let mut used: BTreeSet<&str> =
+            supported.filter_map(|(key, _)| self.index_of(*key)).collect();
+        used.extend(
+            self.order_index.as_deref().filter(|_| used.is_empty() && wanted.first.is_some()),
+        );
         let is_narrow = wanted.first.is_some()
-            || wanted
-                .tests
-                .iter()
-                .any(|(key, test)| self.is_indexed(*key) && IndexLookup::supports(test))
+            || !used.is_empty()
             || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
         let fragments = self.table.route(&chunks, statement)?;
         let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
             return Err(needs_plan("no index of one node has the rows"));
         };
         let rows = self.shape.fetch(statement, fragment, wanted).await?;
-        rows.ok_or_else(|| needs_plan("the rows are too many"))
+        let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;
+        let database = statement.snapshot.image.catalog.database_id();
+        let counts = IndexCounters { scans: 1, rows: rows.num_rows() as u64 };
+        statement.statistics.count_in_indexes(
+            database,
+            self.table.table().id,
+            &Vec::from_iter(used),
+            counts,
+        );
+        Ok(rows)
     }
 }
 

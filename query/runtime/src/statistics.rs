@@ -39,6 +39,9 @@ pub struct NodeStatistics {
 pub struct StatisticsReport {
     pub databases: BTreeMap<DatabaseId, DatabaseCounters>,
     tables: BTreeMap<TableId, TableCounters>,
+    /// By their tables and names.
+    #[serde(default)]
+    indexes: BTreeMap<TableId, BTreeMap<String, IndexCounters>>,
     /// Number of entries after the last sweep.
     #[serde(skip)]
     swept_entries: usize,
@@ -75,6 +78,8 @@ pub struct TableCounters {
     pub scans: u64,
     /// Rows that data nodes have sent, after their filters and aggregates.
     pub rows_read: u64,
+    /// The share of these two for which an index was fit.
+    pub indexed: IndexCounters,
     /// Extents of segments that scans read from files, and those that they found in the cache.
     pub blocks_read: u64,
     pub blocks_cached: u64,
@@ -84,6 +89,14 @@ pub struct TableCounters {
     /// Number of ANALYZE statements, and the time of the last one.
     pub analyses: u64,
     pub analyzed_at: Option<DateTime<Utc>>,
+}
+
+/// The scans whose conditions or order an index fits, and the rows that they have sent.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IndexCounters {
+    pub scans: u64,
+    pub rows: u64,
 }
 
 /// The executions of a prepared statement.
@@ -133,6 +146,34 @@ impl NodeStatistics {
         count(counters.tables.entry(table).or_default());
     }
 
+    /// Counts work on a table for these indexes, too. It must also be counted by [`Self::count_in_table`].
+    pub fn count_in_indexes(
+        &self,
+        database: DatabaseId,
+        table: TableId,
+        names: &[impl AsRef<str>],
+        counts: IndexCounters,
+    ) {
+        if names.is_empty() {
+            return;
+        }
+        self.count_in_table(database, table, |table| table.indexed += counts);
+        let mut counters = self.lock();
+        let indexes = counters.indexes.entry(table).or_default();
+        for name in names.iter().map(AsRef::as_ref) {
+            if !indexes.contains_key(name) {
+                let image = self.catalog.image();
+                let keys =
+                    image.catalog.table(table).into_iter().flat_map(|table| &table.columns.keys);
+                let defined = image.catalog.index_definitions(table).map(|(_, index)| &index.name);
+                let existing: Vec<_> = defined.chain(keys.map(|key| &key.name)).collect();
+                indexes.retain(|name, _| existing.contains(&name));
+                indexes.insert(name.to_owned(), IndexCounters::default());
+            }
+            *indexes.get_mut(name).expect("it was added") += counts;
+        }
+    }
+
     pub fn count_temp_files(&self, database: DatabaseId, files: u64, bytes: u64) {
         self.count_in_database(database, |counters| {
             counters.temp_files += files;
@@ -159,6 +200,7 @@ impl NodeStatistics {
                 );
             }
         }
+        counters.drop_orphaned_indexes();
     }
 
     /// Locks the counters. Each time that their number has doubled, it removes those of dropped objects.
@@ -168,6 +210,7 @@ impl NodeStatistics {
             let image = self.catalog.image();
             counters.tables.retain(|id, _| image.catalog.table(*id).is_some());
             counters.databases.retain(|id, _| image.catalog.database(*id).is_some());
+            counters.drop_orphaned_indexes();
             counters.swept_entries = counters.entries();
         }
         counters
@@ -177,6 +220,14 @@ impl NodeStatistics {
 impl StatisticsReport {
     pub fn of_table(&self, table: TableId) -> TableCounters {
         self.tables.get(&table).copied().unwrap_or_default()
+    }
+
+    pub fn of_index(&self, table: TableId, name: &str) -> IndexCounters {
+        self.indexes.get(&table).and_then(|all| all.get(name)).copied().unwrap_or_default()
+    }
+
+    fn drop_orphaned_indexes(&mut self) {
+        self.indexes.retain(|table, _| self.tables.contains_key(table));
     }
 
     fn entries(&self) -> usize {
@@ -192,6 +243,30 @@ impl AddAssign for StatisticsReport {
         for (id, counters) in other.tables {
             *self.tables.entry(id).or_default() += counters;
         }
+        for (id, indexes) in other.indexes {
+            for (name, counters) in indexes {
+                *self.indexes.entry(id).or_default().entry(name).or_default() += counters;
+            }
+        }
+    }
+}
+
+impl TableCounters {
+    /// Returns the scans that no index fits.
+    pub const fn sequential_scans(&self) -> u64 {
+        self.scans.saturating_sub(self.indexed.scans)
+    }
+
+    /// Returns the rows of these scans. A scan that stops early may have counted its rows only for its index.
+    pub const fn sequential_rows(&self) -> u64 {
+        self.rows_read.saturating_sub(self.indexed.rows)
+    }
+}
+
+impl AddAssign for IndexCounters {
+    fn add_assign(&mut self, other: Self) {
+        self.scans += other.scans;
+        self.rows += other.rows;
     }
 }
 
@@ -219,6 +294,7 @@ impl AddAssign for TableCounters {
     fn add_assign(&mut self, other: Self) {
         self.scans += other.scans;
         self.rows_read += other.rows_read;
+        self.indexed += other.indexed;
         self.blocks_read += other.blocks_read;
         self.inserted += other.inserted;
         self.updated += other.updated;

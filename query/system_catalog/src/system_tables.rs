@@ -117,7 +117,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_range", None, Any, &data::RANGES),
     table(PG_CATALOG, "pg_timezone_names", None, Any, &FromImage(settings::time_zones)),
 
-    table(PG_CATALOG, "pg_stat_all_indexes", None, Any, &FromImage(statistics::relations::indexes)),
+    table(PG_CATALOG, "pg_stat_all_indexes", None, Any, &FromStatistics(statistics::relations::indexes)),
     table(PG_CATALOG, "pg_stat_all_tables", None, Any, &FromStatistics(statistics::relations::tables)),
     table(PG_CATALOG, "pg_stat_archiver", None, Any, &FromSession(statistics::server::archiver)),
     table(PG_CATALOG, "pg_stat_bgwriter", None, Any, &FromSession(statistics::server::background_writer)),
@@ -125,7 +125,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_stat_database_conflicts", None, Any, &FromImage(statistics::server::conflicts)),
     table(PG_CATALOG, "pg_stat_gssapi", None, Any, &FromSurvey(activity::encryption::gssapi)),
     table(PG_CATALOG, "pg_stat_ssl", None, Any, &FromSurvey(activity::encryption::tls)),
-    table(PG_CATALOG, "pg_stat_user_indexes", None, Any, &FromImage(statistics::relations::indexes)),
+    table(PG_CATALOG, "pg_stat_user_indexes", None, Any, &FromStatistics(statistics::relations::indexes)),
     table(PG_CATALOG, "pg_stat_user_tables", None, Any, &FromStatistics(statistics::relations::tables)),
     table(PG_CATALOG, "pg_stats", None, Any, &FromStatistics(statistics::columns::distributions)),
     table(PG_CATALOG, "pg_stat_wal", None, Any, &FromSession(statistics::server::log_writes)),

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use hypertide_proto::{
     call_stream::{DECIDE, PREPARE},
     decision::Decision,
+    deferred_sync::SyncRequest,
     error::{Code, RpcError},
     ids::{ChunkId, Rid, TxnId},
     version::ClusterVersion,
@@ -39,11 +40,12 @@ pub(crate) struct Delivery {
     pub(crate) rid: Rid,
     /// Chunk and number of each part.
     pub(crate) numbers: Vec<(ChunkId, u32)>,
-    /// `Ok` if the parts are durable there.
-    pub(crate) outcome: Result<(), Refused>,
+    pub(crate) sync: SyncRequest,
+    /// The boot of the data node, if it has accepted the parts.
+    pub(crate) outcome: Result<u64, Refused>,
 }
 
-/// Reason why parts are not durable on a disk.
+/// Reason why a disk has not accepted parts.
 #[derive(Debug)]
 pub(crate) struct Refused {
     /// True if a retry, or a change of the chunk's replicas, may solve it.
@@ -73,14 +75,15 @@ pub(crate) struct Shipment {
     pub(crate) parts: Vec<Part>,
     /// Keys that must have no row, for an ordered append.
     pub(crate) absent_keys: Vec<KeyLookup>,
+    pub(crate) sync: SyncRequest,
 }
 
-/// Makes parts durable on one disk.
+/// Sends parts to one disk, and returns the boot of its node.
 pub(crate) async fn prepare(
     context: &WriteContext,
     shipment: Shipment,
     deadline: Instant,
-) -> Result<(), Refused> {
+) -> Result<u64, Refused> {
     let rid = shipment.rid;
     let deadline = deadline.min(Instant::now() + PREPARE_TIMEOUT);
     let image = context.catalog.image();
@@ -128,7 +131,7 @@ pub fn contended(what: impl std::fmt::Display) -> Error {
 }
 
 fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> PrepareRequest {
-    let Shipment { txn, rid, parts, absent_keys } = shipment;
+    let Shipment { txn, rid, parts, absent_keys, sync } = shipment;
     PrepareRequest {
         cluster: context
             .catalog
@@ -138,6 +141,7 @@ fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> Pre
         rid: Some(rid.into()),
         parts,
         absent_keys,
+        defers_sync: sync == SyncRequest::Deferred,
         // If the request is lost, the data node asks for them.
         decisions: context.outbox.take(rid).into_iter().map(Into::into).collect(),
         deadline_ms: left(deadline).as_millis().try_into().unwrap_or(u32::MAX),
@@ -149,7 +153,7 @@ async fn send(
     address: &str,
     request: PrepareRequest,
     deadline: Instant,
-) -> Result<(), RpcError> {
+) -> Result<u64, RpcError> {
     let rid = request.rid;
     let call = PREPARE.call(&context.channels, address, request);
     let answer = tokio::time::timeout(left(deadline), call).await;
@@ -157,7 +161,7 @@ async fn send(
         .map_err(|_| RpcError::new(Code::DeadlineExceeded, "no response before the deadline"))?
         .map_err(RpcError::from)?;
     if reply.rid == rid {
-        return Ok(());
+        return Ok(reply.boot);
     }
     Err(RpcError::new(Code::WrongNode, "the data node answered with another disk"))
 }

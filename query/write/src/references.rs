@@ -5,6 +5,7 @@
 //! only if a row still references it.
 
 mod key_values;
+mod known_keys;
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,10 @@ use hypertide_meta::catalog::{Catalog, CheckedKeys, ForeignKeyId, Table};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 
-pub use self::key_values::{DigestMap, DigestSet, KeyDigest, KeyValues};
+pub use self::{
+    key_values::{DigestMap, DigestSet, KeyDigest, KeyValues},
+    known_keys::KnownKeys,
+};
 use super::{
     kept_rows::{KeptRows, SpillLimit},
     writer::WriteMark,
@@ -44,6 +48,7 @@ pub struct NotedKeys {
     pub found: BTreeMap<ForeignKeyId, KeptRows>,
     /// The step in which each foreign key got its first entry in `deferred` or `found`.
     pub first_steps: BTreeMap<ForeignKeyId, WriteMark>,
+    pub known: KnownKeys,
     /// Summary of `found` for the commit record, by parent.
     pub checked: BTreeMap<TableId, CheckedKeys>,
     /// Number of referenced keys that the transaction has locked in the catalog.

@@ -8,7 +8,7 @@
 //!
 //! A statement that loses a conflict waits for the holder ([`reserve`]) and is undone alone ([`undo`]).
 //! Small appends wait in a buffer ([`append_buffer`]), and may commit with those of other transactions ([`append_group`]).
-//! So may a statement that changes a few rows by their keys ([`postponed`]).
+//! So may a statement that changes a few rows by their keys ([`postponed`]). In a block, only the commit waits for disks.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -17,6 +17,7 @@ use std::{
 };
 
 use append_buffer::AppendBuffer;
+pub use append_buffer::BufferedRow;
 pub use append_group::AppendQueues;
 use arrow::array::RecordBatch;
 use commit::CommitProgress;
@@ -151,6 +152,9 @@ pub struct Writer {
     /// Parts being encoded, in order of their numbers.
     encoding: VecDeque<(Place, Encoding)>,
     under_way: JoinSet<Delivery>,
+    syncs: replicate::DeferredSyncs,
+    /// True if a statement has read since the last INSERT in one round.
+    pub has_read: bool,
     failed: Option<Error>,
     /// The latest reason why each disk did not store parts.
     refusals: BTreeMap<Rid, Error>,
@@ -211,6 +215,8 @@ impl Writer {
             gathers: Gathers::new(),
             encoding: VecDeque::new(),
             under_way: JoinSet::new(),
+            syncs: Default::default(),
+            has_read: false,
             failed: None,
             refusals: BTreeMap::new(),
             full_since: None,
@@ -260,6 +266,17 @@ impl Writer {
         rows: RecordBatch,
         deadline: Instant,
     ) -> Result<(), Error> {
+        self.accept_rows(table, rows, table.columns.keys.is_empty(), deadline).await
+    }
+
+    /// Like [`Writer::write_unchecked`]. The rows `may_wait` in the buffer if they have no keys, or these are reserved.
+    async fn accept_rows(
+        &mut self,
+        table: &Arc<Table>,
+        rows: RecordBatch,
+        may_wait: bool,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         if rows.num_columns() == 0 && rows.num_rows() > 0 {
             let what = format_args!("a row in table \"{}\", which has no columns,", table.name);
             return Err(Error::unsupported(what).with_hint("Add a column first."));
@@ -267,7 +284,7 @@ impl Writer {
         let mut groups = self.group_rows(table, &rows, deadline).await?;
         // Statements may run long, but each of their steps has a limit.
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        if self.buffer_rows(table, &rows, &mut groups)? {
+        if may_wait && self.buffer_rows(table, &rows, &mut groups)? {
             return Ok(());
         }
         // Boxed, since each small append would otherwise copy the state of a large one.
@@ -343,7 +360,7 @@ impl Writer {
         }
     }
 
-    /// Waits until all rows are durable on every replica, so that the transaction can read them. Fails with 40001 if a
+    /// Waits until every replica has all rows, so that the transaction can read them. Fails with 40001 if a
     /// chunk was closed.
     pub async fn flush(&mut self, deadline: Instant) -> Result<(), Error> {
         let flushed = self.flush_parts(deadline).await;

@@ -93,8 +93,8 @@ impl Replicas {
 
     /// Returns a commit after the snapshot that changed one of the places.
     ///
-    /// A lock counts as a change if the epoch may have begun after the snapshot. The request may then renew a reservation that
-    /// only other replicas knew, and both transactions would have held the place at the same time.
+    /// A lock counts as a change if the epoch may have begun, or this node may have started, after the snapshot. The request may
+    /// then renew a reservation that only other replicas knew or that a crash has taken, and both transactions would have held the place at the same time.
     pub(super) fn known_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
         self.find_change(request, |commit| request.strength.conflicts_with(commit.strength))
     }

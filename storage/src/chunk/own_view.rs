@@ -25,9 +25,10 @@ pub(crate) struct OwnViews(Arc<Mutex<BTreeMap<ChunkId, OwnView>>>);
 /// The effect of the first parts of a transaction on one chunk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnView {
-    parts: usize,
-    /// Number of the last of them.
-    last: Option<u32>,
+    /// `None` without parts.
+    chunk: Option<ChunkId>,
+    /// Number of the part behind them.
+    pub(super) next_number: u32,
     /// Their rows, without those that later ones among them delete.
     pub(crate) rows: Vec<Arc<Rows>>,
     /// Their deletes, for committed rows.
@@ -35,25 +36,26 @@ pub(crate) struct OwnView {
 }
 
 impl OwnViews {
-    /// Returns the view of these parts of one chunk, which are in order of their numbers.
-    pub(crate) fn view_of(&self, parts: &[Arc<Rows>]) -> Result<OwnView, Error> {
-        let Some(last) = parts.last().map(|rows| rows.key) else { return Ok(OwnView::default()) };
-        let has_gap = last.number as usize + 1
-            != parts.iter().map(|rows| rows.covered_numbers()).sum::<usize>();
-        if has_gap {
-            return OwnView::default().extended(parts);
+    /// Takes the view of a chunk if the number of its last part `is_usable`; otherwise returns an empty one.
+    pub(super) fn take_if(&self, chunk: ChunkId, is_usable: impl Fn(u32) -> bool) -> OwnView {
+        let view = self.lock().remove(&chunk);
+        view.filter(|view| is_usable(view.next_number - 1)).unwrap_or_default()
+    }
+
+    /// Adds the following parts to a view that was taken, and keeps the result unless a part is missing.
+    pub(crate) fn extend(&self, view: OwnView, parts: &[Arc<Rows>]) -> Result<OwnView, Error> {
+        let covered = view.next_number as usize
+            + parts.iter().map(|rows| rows.covered_numbers()).sum::<usize>();
+        let view = view.extended(parts)?;
+        if let Some(chunk) = view.chunk.filter(|_| covered == view.next_number as usize) {
+            self.lock().insert(chunk, view.clone());
         }
-        // An undo of any part of the view would have covered its last one, too.
-        let is_prefix = |view: &OwnView| parts.get(..view.parts).and_then(last_number) == view.last;
-        let earlier = self.lock().remove(&last.chunk).filter(is_prefix);
-        let view = earlier.unwrap_or_default().extended(parts)?;
-        self.lock().insert(last.chunk, view.clone());
         Ok(view)
     }
 
     /// Frees the view of a chunk if it has a part with this number or a later one.
     pub(super) fn forget_from(&self, chunk: ChunkId, number: u32) {
-        self.lock().retain(|other, view| *other != chunk || view.last < Some(number));
+        self.lock().retain(|other, view| *other != chunk || view.next_number <= number);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ChunkId, OwnView>> {
@@ -62,10 +64,10 @@ impl OwnViews {
 }
 
 impl OwnView {
-    /// Adds those of `parts` that the view lacks.
-    fn extended(mut self, parts: &[Arc<Rows>]) -> Result<Self, Error> {
-        let (_, new) = parts.split_at(self.parts);
-        for tombstone in new.iter().filter_map(|rows| rows.tombstone.as_ref()) {
+    fn extended(mut self, new: &[Arc<Rows>]) -> Result<Self, Error> {
+        let Some(last) = new.last().map(|rows| rows.key) else { return Ok(self) };
+        let tombstones = new.iter().filter_map(|rows| rows.tombstone.as_ref());
+        for tombstone in tombstones.filter(|tombstone| tombstone.takes_rows()) {
             if Arc::strong_count(&self.deletes) > 1 {
                 // The scan of an earlier statement is still open, and must not see this delete.
                 self.deletes = Arc::new(self.deletes.filtered(|_| true));
@@ -81,12 +83,13 @@ impl OwnView {
             }
             rows.push(part);
         }
-        Ok(Self { parts: parts.len(), last: last_number(parts), rows, deletes: self.deletes })
+        Ok(Self {
+            chunk: Some(last.chunk),
+            next_number: last.number + 1,
+            rows,
+            deletes: self.deletes,
+        })
     }
-}
-
-fn last_number(parts: &[Arc<Rows>]) -> Option<u32> {
-    parts.last().map(|rows| rows.key.number)
 }
 
 /// Returns the rows of two parts as one batch; `None` if they are too large for that, or have different columns.
@@ -137,6 +140,12 @@ mod tests {
         }
     }
 
+    fn view_of(views: &OwnViews, parts: &[Arc<Rows>]) -> OwnView {
+        let earlier = views.take_if(ChunkId(1), |last| (last as usize) < parts.len());
+        let later = &parts[earlier.next_number as usize..];
+        views.extend(earlier, later).unwrap()
+    }
+
     fn batches(view: &OwnView) -> Vec<Vec<i64>> {
         let batches = view.rows.iter().flat_map(|rows| &rows.batches);
         batches.map(|batch| batch.column(0).as_primitive::<Int64Type>().values().to_vec()).collect()
@@ -149,10 +158,10 @@ mod tests {
         let mut logs = Vec::new();
         for round in 0..200 {
             update(&mut parts, round % 50);
-            logs.push(Arc::downgrade(&views.view_of(&parts).unwrap().deletes));
+            logs.push(Arc::downgrade(&view_of(&views, &parts).deletes));
         }
         assert!(logs.iter().all(|log| log.upgrade().is_some_and(|log| log.cost() == 200)));
-        assert_eq!(batches(&views.view_of(&parts).unwrap()), [Vec::from_iter(0..50)]);
+        assert_eq!(batches(&view_of(&views, &parts)), [Vec::from_iter(0..50)]);
     }
 
     #[test]
@@ -160,11 +169,11 @@ mod tests {
         let views = OwnViews::default();
         let mut parts = Vec::new();
         update(&mut parts, 1);
-        let open = views.view_of(&parts).unwrap();
+        let open = view_of(&views, &parts);
         update(&mut parts, 2);
         update(&mut parts, 1);
-        assert_eq!(batches(&views.view_of(&parts).unwrap()), [[2, 1]]);
-        for earlier in [open, views.view_of(&parts[..2]).unwrap()] {
+        assert_eq!(batches(&view_of(&views, &parts)), [[2, 1]]);
+        for earlier in [open, view_of(&views, &parts[..2])] {
             assert_eq!((batches(&earlier), earlier.deletes.cost()), (vec![vec![1]], 1));
         }
     }

@@ -128,10 +128,6 @@ pub(crate) fn last_reserved(commits: &[Commit]) -> Csn {
 impl Replica {
     /// Keeps the reservations of a commit, and drops the oldest ones beyond the limits.
     pub(super) fn reserve(&mut self, csn: Csn, parts: &[Arc<Rows>]) {
-        let epoch = parts.iter().map(|rows| rows.epoch).max();
-        if epoch > self.epoch_start.map(|(epoch, _)| epoch) {
-            self.epoch_start = epoch.map(|epoch| (epoch, csn));
-        }
         let tombstones = parts.iter().filter_map(|rows| rows.reservation());
         let Some(strength) = tombstones.clone().map(Tombstone::strength).max() else { return };
         let (all, scope) = ScopedPlaces::merge(tombstones.clone().map(Tombstone::places));

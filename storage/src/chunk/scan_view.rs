@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hypertide_proto::ids::{ChunkId, Csn};
 
-use super::{OwnViews, Presence, Replicas, Rows, Stored};
+use super::{OwnViews, Presence, Replicas, Rows, Stored, own_view::OwnView};
 use crate::{OwnParts, tombstone::DeleteLog};
 
 /// The in-memory rows and deletes that a scan sees.
@@ -20,8 +20,8 @@ pub(crate) struct View {
     pub(crate) held: Csn,
     /// True if some of the requested pending rows are not here.
     pub(crate) lacks_own: bool,
-    /// The pending rows as earlier scans of their transaction saw them.
-    pub(crate) own_views: Option<OwnViews>,
+    /// The views of the reader's transaction, and the one of its parts before those in `recent`.
+    pub(crate) own_views: Option<(OwnViews, OwnView)>,
 }
 
 impl Replicas {
@@ -36,13 +36,20 @@ impl Replicas {
             committed.flat_map(|(csn, commit)| commit.parts.iter().map(move |rows| (*csn, rows)));
         let known = own.map_or(0, |own| own.known());
         let own = own.and_then(|own| Some((own.parts, self.pending.get(&own.txn)?)));
+        let mut earlier = OwnView::default();
         let own_views = own.map(|(_, pending)| pending.own_views.clone());
-        let own = own
-            .into_iter()
-            .flat_map(|(parts, pending)| pending.parts.range((chunk, 0)..(chunk, parts)));
-        let own: Vec<_> = own.map(|(_, rows)| (Csn(u64::MAX), rows)).collect();
-        let lacks_own = own.iter().map(|(_, rows)| rows.covered_numbers()).sum::<usize>() < known;
-        let all = committed.chain(own);
+        let mut later = Vec::new();
+        if let Some((parts, pending)) = own {
+            // An undo of any part of a view also covers its last one.
+            let is_pending = |last| last < parts && pending.parts.contains_key(&(chunk, last));
+            earlier = pending.own_views.take_if(chunk, is_pending);
+            let new = pending.parts.range((chunk, earlier.next_number)..(chunk, parts));
+            later.extend(new.map(|(_, rows)| (Csn(u64::MAX), rows)));
+        }
+        let covered = later.iter().map(|(_, rows)| rows.covered_numbers()).sum::<usize>();
+        let lacks_own = earlier.next_number as usize + covered < known;
+        let own_views = own_views.map(|views| (views, earlier));
+        let all = committed.chain(later);
         let all: Vec<(Csn, Arc<Rows>)> = all.map(|(csn, rows)| (csn, Arc::clone(rows))).collect();
         let deletes = Arc::clone(&replica.deletes);
         let (stored, presence, held) = (replica.stored, replica.presence(), replica.held());

@@ -45,7 +45,6 @@ impl Replicas {
         let Some(from) = undo.undone_from() else { return Vec::new() };
         let Some(pending) = self.pending.get_mut(&txn) else { return Vec::new() };
         pending.own_views.forget_from(chunk, from);
-        let void = pending.parts.extract_if((chunk, from)..(chunk, number), |_, _| true);
-        void.map(|(_, rows)| rows.key).collect()
+        pending.remove_parts((chunk, from)..(chunk, number))
     }
 }

@@ -14,6 +14,16 @@ use super::{Replicas, Rows, of_chunk};
 use crate::{Error, tables::PartKey};
 
 impl Replicas {
+    /// Notes that all parts and commits so far come from the journal, which may lack reservations with a deferred sync. These
+    /// return with their old snapshots, so committed locks count against them as in a new epoch.
+    pub(crate) fn note_restart(&mut self) {
+        self.doubt_reservations(None);
+        self.pending.values_mut().for_each(|pending| pending.is_recovered = true);
+        for chunk in self.chunks() {
+            self.chunks.get_or_create(chunk).epoch_start = None;
+        }
+    }
+
     /// Makes the pending reservations of a chunk doubtful, or those of all chunks.
     pub(crate) fn doubt_reservations(&mut self, chunk: Option<ChunkId>) {
         let keys = chunk.map_or((ChunkId(0), 0)..=(ChunkId(u64::MAX), u32::MAX), of_chunk);

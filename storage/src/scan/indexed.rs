@@ -1,7 +1,8 @@
 //! Finds the rows of a segment by [indexes](crate::store::indexes). They only exclude rows; the scan still tests the others.
 
-use std::{ops::Range, sync::Arc};
+use std::{borrow::Cow, cmp::Ordering, ops::Range, sync::Arc};
 
+use arrow::datatypes::DataType;
 use hypertide_proto::predicate::{Test, Value};
 
 use super::Scan;
@@ -45,7 +46,23 @@ impl IndexLookup {
             |value| matches!(value, &Value::Int(_) | &Value::Text(_) | &Value::Bytes(_));
         match test {
             Test::In(values) => values.iter().all(is_listed),
-            range => matches!(exact::values_of(range), [Value::Int(_)]),
+            range => matches!(exact::values_of(range), [Value::Int(_) | Value::Text(_)]),
+        }
+    }
+
+    /// Returns true if one of the tests lists values.
+    #[must_use]
+    pub fn has_list(&self) -> bool {
+        self.tests.iter().any(|test| matches!(test, Test::In(_)))
+    }
+
+    fn needed_key(&self) -> Cow<'_, IndexKey> {
+        let has_text =
+            self.tests.iter().any(|test| matches!(exact::values_of(test), [Value::Text(_)]));
+        if has_text && !self.has_list() {
+            Cow::Owned(self.key.sorting_texts())
+        } else {
+            Cow::Borrowed(&self.key)
         }
     }
 }
@@ -69,6 +86,32 @@ impl Scan {
         self
     }
 
+    /// Guesses by indexes a test that `count` of the first rows in the order of a column pass, and few others. The reader must verify
+    /// that enough of them are visible. Returns `None` if zone maps find these rows, or if an index is missing.
+    pub fn bound_first(&mut self, column: &str, descending: bool, count: usize) -> Option<Test> {
+        let terms = self.request.predicate.terms.iter().filter(|term| term.column == column);
+        let tests: Vec<Test> = terms.map(|term| term.test.clone()).collect();
+        let mut bounds = Vec::new();
+        for segment in
+            Arc::clone(&self.segments).iter().filter(|own| own.block_count() > UNINDEXED_BLOCKS_MAX)
+        {
+            let mut key = IndexKey::of_column(column);
+            if segment.schema().field_with_name(column).ok()?.data_type() == &DataType::Utf8 {
+                key = key.sorting_texts();
+            } else if is_sorted_by(segment, column) {
+                continue;
+            }
+            bounds.extend(self.index_of(segment, &key)?.bound_first(&tests, descending, count));
+        }
+        let better = if descending { Ordering::Greater } else { Ordering::Less };
+        bounds.into_iter().reduce(|best, other| {
+            match (exact::values_of(&other), exact::values_of(&best)) {
+                ([own], [bound]) if own.compare(bound) == Some(better) => other,
+                _ => best,
+            }
+        })
+    }
+
     /// Returns the rows of a segment that may pass all lookups.
     pub(super) fn look_up(&mut self, segment: &Arc<Segment>) -> IndexedRows {
         let most = FEW_ROWS.max(segment.rows() as usize / FOUND_SHARE);
@@ -81,13 +124,16 @@ impl Scan {
                 continue;
             }
             if self.is_decided_by_zones(segment, lookup) {
-                let is_list = lookup.tests.iter().any(|test| matches!(test, Test::In(_)));
-                if is_list && self.has_few_blocks(segment, |_| true) {
+                if lookup.has_list() && self.has_few_blocks(segment, |_| true) {
                     unlisted = IndexedRows::InFewBlocks;
                 }
-            } else if let Some(index) = self.index_of(segment, &lookup.key)
+            } else if let Some(index) = self.index_of(segment, &lookup.needed_key())
                 && let Some(mut rows) = index.find(&lookup.tests, most)
             {
+                #[cfg(feature = "bug_index_drops_edge")]
+                if hypertide_proto::planted::shown("bug_index_drops_edge") {
+                    rows.pop();
+                }
                 if let Some(earlier) = &found {
                     rows.retain(|row| earlier.binary_search(row).is_ok());
                 }
@@ -130,4 +176,16 @@ impl Scan {
             }
         }
     }
+}
+
+/// Returns true if the values of few blocks overlap those of the next one, as for a serial key.
+fn is_sorted_by(segment: &Segment, column: &str) -> bool {
+    let precedes = |one, other| {
+        let order =
+            segment.block_zone(one, column)?.max?.compare(segment.block_zone(other, column)?.min?);
+        order.filter(|order| order.is_le())
+    };
+    let mut overlapping = (1..segment.block_count())
+        .filter(|block| precedes(block - 1, *block).or(precedes(*block, block - 1)).is_none());
+    overlapping.nth(UNINDEXED_BLOCKS_MAX - 1).is_none()
 }

@@ -17,7 +17,7 @@ pub(super) type Ranked = (Option<i128>, Candidate, usize);
 /// The first rows of an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Top {
-    /// Column to order by: an integer, decimal, timestamp or date. Nulls come last.
+    /// Column to order by: an integer, decimal, timestamp or date. Nulls come last. With another type, no row is skipped.
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,

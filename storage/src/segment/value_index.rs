@@ -4,13 +4,14 @@
 //! entry, 64 bits    | rank of the value, 44 bits | row, 20 bits |        sorted
 //! ```
 //!
-//! The rank of a number is its distance from the least one, shortened to fit. Texts and byte strings are ranked by their hash, so
-//! they have no ranges. Different values can have one rank: a search finds all rows that pass, and rarely others.
+//! The rank of a number is its distance from the least one, shortened to fit. Texts and byte strings are ranked by their hash. For
+//! ranges, another index ranks each text by the number of *splitters* up to it, which are a sorted sample of the texts.
+//! Different values can have one rank: a search finds all rows that pass, and rarely others.
 
 use std::ops::RangeInclusive;
 
 use arrow::{
-    array::{Array, AsArray as _},
+    array::{Array, AsArray as _, StringArray},
     compute::cast,
     datatypes::{DataType, Decimal128Type, Int64Type},
 };
@@ -22,6 +23,9 @@ use crate::{chunk::part_index::ValueKind, exact};
 
 const ROW_BITS: u32 = SEGMENT_ROWS_MAX.ilog2();
 const RANK_BITS: u32 = u64::BITS - ROW_BITS;
+/// One of this many texts becomes a splitter, cut to this length.
+const SPLITTER_ROWS: usize = 32;
+const SPLITTER_BYTES_MAX: usize = 60;
 const _: () = assert!(SEGMENT_ROWS_MAX.is_power_of_two());
 
 /// The rows of a segment whose value is not NULL, sorted by it.
@@ -33,11 +37,19 @@ pub(crate) struct ValueIndex {
     /// Number of bits that a distance loses.
     shift: u32,
     entries: Vec<u64>,
+    /// `None` unless it has texts in their order.
+    splitters: Option<Splitters>,
 }
+
+/// Distinct texts in ascending order.
+#[derive(Debug)]
+struct Splitters(StringArray);
 
 /// Collects the values of a segment, block after block.
 #[derive(Debug, Default)]
 pub(crate) struct ValueIndexBuilder {
+    /// The texts, if they are to be sorted.
+    texts: Option<Vec<StringArray>>,
     kind: Option<ValueKind>,
     numbers: Vec<i128>,
     rows: Vec<u32>,
@@ -45,8 +57,35 @@ pub(crate) struct ValueIndexBuilder {
 }
 
 impl ValueIndex {
-    /// Memory for each row, in bytes.
-    pub(crate) const ROW_BYTES: usize = size_of::<u64>();
+    /// Returns the greatest memory for each row, in bytes.
+    pub(crate) const fn row_bytes(sorts_texts: bool) -> usize {
+        size_of::<u64>()
+            + if sorts_texts { (SPLITTER_BYTES_MAX + size_of::<i32>()) / SPLITTER_ROWS } else { 0 }
+    }
+
+    /// Returns a test that about the first `count` rows of an order pass, among those in the range of `tests`; `None` if there
+    /// are no more.
+    pub(crate) fn bound_first(
+        &self,
+        tests: &[Test],
+        descending: bool,
+        count: usize,
+    ) -> Option<Test> {
+        let entries = self.entries_in(self.range_of(tests).unwrap_or(i128::MIN..=i128::MAX));
+        let entry =
+            entries.get(if descending { entries.len().checked_sub(count + 1)? } else { count })?;
+        let rank = u128::from(entry >> ROW_BITS) + u128::from(!descending);
+        let number = self.span.start().checked_add_unsigned(rank.checked_mul(1 << self.shift)?)?;
+        let value = match (self.kind, &self.splitters) {
+            (ValueKind::Number, _) => Value::Int(number),
+            (_, Some(Splitters(all))) => {
+                let at = usize::try_from(number - 1).ok().filter(|at| *at < all.len())?;
+                Value::Text(all.value(at).to_owned())
+            }
+            (ValueKind::Text | ValueKind::Bytes, None) => return None,
+        };
+        Some(if descending { Test::GtEq(value) } else { Test::Lt(value) })
+    }
 
     /// Returns the sorted rows that may pass all tests; `None` if there are over `most`, or if no test fits the values.
     pub(crate) fn find(&self, tests: &[Test], most: usize) -> Option<Vec<u32>> {
@@ -69,18 +108,33 @@ impl ValueIndex {
             let numbers = exact::values_of(list).iter().map(|value| self.number_of(value));
             return numbers.map(|number| Some(number?..=number?)).collect();
         }
-        let bounds = tests.iter().filter_map(|test| match (self.kind, exact::values_of(test)) {
-            (ValueKind::Number, [Value::Int(bound)]) => exact::bounds(test, &[*bound]),
+        self.range_of(tests).map(|range| vec![range])
+    }
+
+    fn range_of(&self, tests: &[Test]) -> Option<RangeInclusive<i128>> {
+        let bounds = tests.iter().filter_map(|test| match (self.kind, &self.splitters, test) {
+            (_, Some(all), Test::Lt(Value::Text(text)) | Test::LtEq(Value::Text(text))) => {
+                Some((i128::MIN, all.rank(text)))
+            }
+            (_, Some(all), Test::Gt(Value::Text(text)) | Test::GtEq(Value::Text(text))) => {
+                Some((all.rank(text), i128::MAX))
+            }
+            (ValueKind::Number, ..) => match exact::values_of(test) {
+                [Value::Int(bound)] => exact::bounds(test, &[*bound]),
+                _ => None,
+            },
             _ => None,
         });
         let (min, max) = bounds.reduce(|all, one| (all.0.max(one.0), all.1.min(one.1)))?;
-        Some(vec![min..=max])
+        Some(min..=max)
     }
 
     fn number_of(&self, value: &Value) -> Option<i128> {
         match (self.kind, value) {
             (ValueKind::Number, Value::Int(number)) => Some(*number),
-            (ValueKind::Text, Value::Text(text)) => Some(hash(text.as_bytes())),
+            (ValueKind::Text, Value::Text(text)) => Some(
+                self.splitters.as_ref().map_or_else(|| hash(text.as_bytes()), |all| all.rank(text)),
+            ),
             (ValueKind::Bytes, Value::Bytes(bytes)) => Some(hash(bytes)),
             _ => None,
         }
@@ -102,7 +156,39 @@ impl ValueIndex {
     }
 }
 
+impl Splitters {
+    fn of(texts: &[StringArray]) -> Self {
+        let sample = texts.iter().flatten().flatten().step_by(SPLITTER_ROWS);
+        let mut sample: Vec<&str> = sample
+            .map(|text| text.split_at(text.floor_char_boundary(SPLITTER_BYTES_MAX)).0)
+            .collect();
+        sample.sort_unstable();
+        sample.dedup();
+        let mut all = StringArray::from(sample);
+        all.shrink_to_fit();
+        Self(all)
+    }
+
+    /// Counts the splitters up to a text.
+    fn rank(&self, text: &str) -> i128 {
+        let (mut low, mut high) = (0, self.0.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.0.value(middle) <= text {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low as i128
+    }
+}
+
 impl ValueIndexBuilder {
+    pub(crate) fn new(sorts_texts: bool) -> Self {
+        Self { texts: sorts_texts.then(Vec::new), ..Self::default() }
+    }
+
     /// Adds the values of the next rows. Returns `None` if they have a type that cannot be indexed.
     pub(crate) fn add(&mut self, values: &dyn Array) -> Option<()> {
         use DataType::{Binary, Date32, Decimal128, Int16, Int32, Int64, Timestamp, Utf8};
@@ -117,7 +203,12 @@ impl ValueIndexBuilder {
                 ValueKind::Number
             }
             Utf8 => {
-                self.extend(values.as_string::<i32>().iter(), |text| hash(text.as_bytes()));
+                match &mut self.texts {
+                    Some(texts) => texts.push(values.as_string().clone()),
+                    None => {
+                        self.extend(values.as_string::<i32>().iter(), |text| hash(text.as_bytes()))
+                    }
+                }
                 ValueKind::Text
             }
             Binary => {
@@ -140,12 +231,17 @@ impl ValueIndexBuilder {
     }
 
     /// Returns the index; `None` for a segment without blocks, or with more rows than an entry can name.
-    pub(crate) fn finish(self) -> Option<ValueIndex> {
+    pub(crate) fn finish(mut self) -> Option<ValueIndex> {
+        let splitters = self.texts.take().filter(|texts| !texts.is_empty()).map(|texts| {
+            let splitters = Splitters::of(&texts);
+            self.extend(texts.iter().flatten(), |text| splitters.rank(text));
+            splitters
+        });
         let kind = self.kind.filter(|_| self.next_row as usize <= SEGMENT_ROWS_MAX)?;
         let min = self.numbers.iter().copied().min().unwrap_or(0);
         let max = self.numbers.iter().copied().max().unwrap_or(0);
         let shift = (u128::BITS - max.abs_diff(min).leading_zeros()).saturating_sub(RANK_BITS);
-        let index = ValueIndex { kind, span: min..=max, shift, entries: Vec::new() };
+        let index = ValueIndex { kind, span: min..=max, shift, entries: Vec::new(), splitters };
         let entry =
             |(number, row): (&i128, &u32)| index.rank(*number) << ROW_BITS | u64::from(*row);
         let mut entries: Vec<u64> = self.numbers.iter().zip(&self.rows).map(entry).collect();
@@ -198,6 +294,25 @@ mod tests {
                 prop_assert!(is_found || !passes, "row {row} is missing");
                 prop_assert!(is_found == passes || index.shift > 0 || tests.len() > 1);
             }
+        }
+
+        #[test]
+        fn a_range_of_texts_has_every_row_that_passes(
+            texts in prop::collection::vec(prop::option::of("(ä{29})?[aä]{0,6}"), 1..200),
+            bound in "(ä{29})?[aä]{0,6}",
+            descending: bool,
+        ) {
+            let values = StringArray::from(texts);
+            let mut builder = ValueIndexBuilder::new(true);
+            builder.add(&values).unwrap();
+            let index = builder.finish().unwrap();
+            let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
+            for test in tests.map(|test| test(Value::Text(bound.clone()))) {
+                let found = index.find(std::slice::from_ref(&test), usize::MAX).unwrap();
+                prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
+            }
+            let first = index.bound_first(&[], descending, 5);
+            prop_assert!(first.is_none_or(|test| exact::passing(&test, &values).true_count() > 5));
         }
     }
 }

@@ -172,12 +172,14 @@ impl Inner {
         Ok(charge)
     }
 
-    /// Adds decoded parts and queues them for the journal. The receiver resolves when they are durable.
+    /// Adds decoded parts and queues them for the journal. The receiver resolves when they and all earlier ones are durable; there
+    /// is none if the caller `defers_sync`.
     pub(super) fn admit(
         &self,
         mut parts: Vec<Decoded>,
         witnessed: &WitnessedParts,
-    ) -> Result<tokio::sync::oneshot::Receiver<()>, Error> {
+        defers_sync: bool,
+    ) -> Result<Option<tokio::sync::oneshot::Receiver<()>>, Error> {
         let mut replicas = self.replicas();
         let now = Instant::now();
         // Undos come first: the parts that they make void must not be compared with other transactions.
@@ -188,8 +190,16 @@ impl Inner {
             replicas.advance_claims(now);
         }
         let changes = add_parts(&mut replicas, parts, witnessed, now)?;
-        // Submitted even without changes: an earlier copy of a part may still be in the queue ahead of this entry.
-        Ok(self.journal.submit(changes))
+        if defers_sync {
+            #[cfg(feature = "bug_sync_skips_deferred")]
+            if hypertide_proto::planted::shown("bug_sync_skips_deferred") {
+                return Ok(None);
+            }
+            self.journal.submit_lazily(changes);
+            return Ok(None);
+        }
+        // Submitted even without changes: earlier parts may still be in the queue ahead of this entry.
+        Ok(Some(self.journal.submit(changes)))
     }
 }
 

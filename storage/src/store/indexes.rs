@@ -7,7 +7,7 @@
 //! not fit is partly scanned, instead of being indexed again and again. Eviction visits each index in every round of flushes.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     fmt,
     sync::{Arc, Mutex, Weak},
     time::{Duration, Instant},
@@ -15,7 +15,7 @@ use std::{
 
 use arrow::array::ArrayRef;
 use bytes::Bytes;
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::{ids::ChunkId, wire::storage::IndexSize};
 
 use super::{block_reader::BlockReader, file::ChunkFile, lock};
 use crate::{
@@ -40,9 +40,10 @@ const SLOT_BYTES: usize = 256;
 type KeyFunction = dyn Fn(Vec<ArrayRef>) -> Result<ArrayRef, Error> + Send + Sync;
 
 /// The value by which rows are indexed: a column, or a function of columns.
+#[derive(Clone)]
 pub struct IndexKey {
     name: KeyName,
-    compute: Box<KeyFunction>,
+    compute: Arc<KeyFunction>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -50,6 +51,8 @@ struct KeyName {
     columns: Vec<String>,
     /// Empty for a plain column.
     definition: Bytes,
+    /// True if texts are indexed by their order instead of their hash.
+    sorts_texts: bool,
 }
 
 impl IndexKey {
@@ -65,7 +68,15 @@ impl IndexKey {
         definition: Bytes,
         compute: impl Fn(Vec<ArrayRef>) -> Result<ArrayRef, Error> + Send + Sync + 'static,
     ) -> Self {
-        Self { name: KeyName { columns, definition }, compute: Box::new(compute) }
+        Self {
+            name: KeyName { columns, definition, sorts_texts: false },
+            compute: Arc::new(compute),
+        }
+    }
+
+    /// Returns the key of an index that finds ranges of texts.
+    pub(crate) fn sorting_texts(&self) -> Self {
+        Self { name: KeyName { sorts_texts: true, ..self.name.clone() }, ..self.clone() }
     }
 
     /// Returns the column that is the key; `None` for a computed key.
@@ -99,7 +110,8 @@ struct IndexSlots {
 #[derive(Debug)]
 struct IndexSlot {
     segment: Weak<Segment>,
-    index: Option<Arc<ValueIndex>>,
+    /// The index, and the chunk of its segment.
+    index: Option<(Arc<ValueIndex>, ChunkId)>,
     /// Memory of the slot. That of its index counts from the start of the build.
     bytes: usize,
     uses: u64,
@@ -144,19 +156,19 @@ impl SegmentIndexes {
         slot.segment = Arc::downgrade(segment);
         slot.uses += 1;
         slot.last_use = Instant::now();
-        if let Some(index) = &slot.index {
+        if let Some((index, _)) = &slot.index {
             return IndexState::Built(Arc::clone(index));
         }
         if !may_build || slot.uses < slot.build_use || slot.bytes > slot_bytes {
             return IndexState::Missing;
         }
         slot.build_use = slot.uses.saturating_mul(RETRY_FACTOR);
-        if *bytes + index_bytes(segment) > self.bytes_max {
+        if *bytes + index_bytes(segment, key) > self.bytes_max {
             *is_full = true;
             return IndexState::Missing;
         }
-        *bytes += index_bytes(segment);
-        slot.bytes += index_bytes(segment);
+        *bytes += index_bytes(segment, key);
+        slot.bytes += index_bytes(segment, key);
         IndexState::Due
     }
 
@@ -179,13 +191,13 @@ impl SegmentIndexes {
         let IndexSlots { slots, bytes, .. } = &mut *state;
         // An eviction may have replaced the slot by one that has no room for the index.
         if let Some(slot) = slots.get_mut(&(segment.key(), key.name.clone()))
-            && slot.bytes == SLOT_BYTES + key.name.definition.len() + index_bytes(segment)
+            && slot.bytes == SLOT_BYTES + key.name.definition.len() + index_bytes(segment, key)
             && slot.index.is_none()
         {
-            slot.index.clone_from(&index);
+            slot.index = index.clone().map(|index| (index, chunk));
             if index.is_none() {
-                slot.bytes -= index_bytes(segment);
-                *bytes -= index_bytes(segment);
+                slot.bytes -= index_bytes(segment, key);
+                *bytes -= index_bytes(segment, key);
             }
         }
         index
@@ -215,6 +227,27 @@ impl SegmentIndexes {
     pub(crate) fn bytes(&self) -> usize {
         lock(&self.state).bytes
     }
+
+    /// Returns the memory of the built indexes of each chunk.
+    pub(crate) fn sizes(&self) -> BTreeMap<ChunkId, Vec<IndexSize>> {
+        let state = lock(&self.state);
+        let mut sums: BTreeMap<_, u64> = BTreeMap::new();
+        for ((_, name), slot) in &state.slots {
+            if let Some((_, chunk)) = slot.index {
+                *sums.entry((chunk, &name.columns, !name.definition.is_empty())).or_default() +=
+                    slot.bytes as u64;
+            }
+        }
+        let mut sizes: BTreeMap<ChunkId, Vec<IndexSize>> = BTreeMap::new();
+        for ((chunk, columns, is_computed), bytes) in sums {
+            sizes.entry(chunk).or_default().push(IndexSize {
+                columns: columns.clone(),
+                is_computed,
+                bytes,
+            });
+        }
+        sizes
+    }
 }
 
 impl IndexSlot {
@@ -230,8 +263,8 @@ impl IndexSlot {
     }
 }
 
-fn index_bytes(segment: &Segment) -> usize {
-    segment.rows() as usize * ValueIndex::ROW_BYTES
+fn index_bytes(segment: &Segment, key: &IndexKey) -> usize {
+    segment.rows() as usize * ValueIndex::row_bytes(key.name.sorts_texts)
 }
 
 /// Reads the keys of all rows. Returns `None` if the segment lacks a column, or if the keys have a type that cannot be indexed.
@@ -242,7 +275,7 @@ fn read_index(
 ) -> Result<Option<ValueIndex>, Error> {
     let positions = key.name.columns.iter().map(|name| segment.schema().index_of(name).ok());
     let Some(positions) = positions.collect::<Option<Vec<usize>>>() else { return Ok(None) };
-    let mut builder = ValueIndexBuilder::default();
+    let mut builder = ValueIndexBuilder::new(key.name.sorts_texts);
     let deadline = Instant::now() + BUILD_TIME_MAX;
     for block in 0..segment.block_count() {
         let columns = positions.iter().map(|position| reader.column(segment, block, *position));

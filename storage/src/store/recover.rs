@@ -124,6 +124,8 @@ pub(super) fn open(
         writing: Mutex::default(),
         rewriting: Rewriting::default(),
         opened: Instant::now(),
+        // The bits of its version make it differ from 0.
+        boot: uuid::Uuid::new_v4().as_u64_pair().0,
         leases: Default::default(),
         key_filters: Default::default(),
         stop: Stop::default(),
@@ -291,7 +293,7 @@ fn replay(
             changes.push(Change::RemoveDecision(decision.txn));
         }
     }
-    replicas.doubt_reservations(None);
+    replicas.note_restart();
     Ok(changes)
 }
 

@@ -4,7 +4,11 @@
 //! predicate. For an element that is an expression, they index the query's own expression over the same columns, so the answer
 //! does not depend on whether the two are equal.
 
-use std::{collections::BTreeSet, iter::zip, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::zip,
+    sync::Arc,
+};
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
@@ -21,8 +25,12 @@ use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
 use hypertide_proto::{
     predicate::{Predicate, Term, Test},
     schema::{Column, RowExpression},
+    wire::storage::IndexSize,
 };
-use hypertide_sql::pg_types::stored_form::from_stored;
+use hypertide_sql::{
+    functions::call::key_kernel,
+    pg_types::{pg_type::PgType, stored_form::from_stored},
+};
 use hypertide_storage::{Error, IndexKey, IndexLookup};
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +85,24 @@ impl ScanIndex {
         keys.chain(others.map(Self::of_definition)).collect()
     }
 
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns true if a data node has built this for an element of the index on a table. Several indexes may share it.
+    pub fn is_served_by(&self, table: &Table, built: &IndexSize) -> bool {
+        let has_key_kernel = |stored: &str| {
+            table
+                .columns
+                .column_stored_as(stored)
+                .is_some_and(|own| key_kernel(PgType::of_column(own.column_type)).is_some())
+        };
+        let is_column = matches!(built.columns.as_slice(), [only] if self.columns.contains(only) && (!built.is_computed || has_key_kernel(only)));
+        is_column
+            || (built.is_computed
+                && self.expressions.contains(&built.columns.iter().cloned().collect()))
+    }
+
     fn of_definition(index: &IndexDefinition) -> Self {
         let read = |expression: &RowExpression| -> BTreeSet<String> {
             expression.columns.iter().map(|column| column.stored.clone()).collect()
@@ -129,7 +155,7 @@ impl ScanSpec {
         self.index_on_stored(self.stored.get(column).map_or(column, String::as_str))
     }
 
-    fn index_on_stored(&self, stored: &str) -> Option<&str> {
+    pub(super) fn index_on_stored(&self, stored: &str) -> Option<&str> {
         let positions = self.indexes.iter().filter_map(|index| {
             Some((index.columns.iter().position(|own| own == stored)?, index.name.as_str()))
         });
@@ -150,7 +176,10 @@ impl ScanSpec {
         let columns = terms.map(|term| &term.column).chain(keys);
         let names = columns.filter_map(|column| self.index_on(column));
         let names = names.chain(self.expression_lookups.iter().map(|own| own.index.as_str()));
-        names.collect::<BTreeSet<_>>().into_iter().collect()
+        let mut names: BTreeSet<_> = names.collect();
+        let order = self.order.as_ref().filter(|order| names.is_empty() && order.rows.is_some());
+        names.extend(order.and_then(|order| self.index_on(&order.column)));
+        names.into_iter().collect()
     }
 
     /// Returns the lookups of a scan whose columns have the names of the chunk store.
@@ -164,7 +193,14 @@ impl ScanSpec {
             let tests = terms().filter(|term| term.column == *column).map(|term| term.test.clone());
             IndexLookup { key: IndexKey::of_column(column), tests: tests.collect() }
         });
-        lookups.chain(self.expression_lookups.iter().map(ExpressionLookup::to_lookup)).collect()
+        let mut computed: BTreeMap<&Bytes, IndexLookup> = BTreeMap::new();
+        for own in &self.expression_lookups {
+            computed
+                .entry(&own.definition)
+                .and_modify(|lookup| lookup.tests.push(own.test.clone()))
+                .or_insert_with(|| own.to_lookup());
+        }
+        lookups.chain(computed.into_values()).collect()
     }
 }
 

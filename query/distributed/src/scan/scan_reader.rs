@@ -18,7 +18,9 @@ use datafusion::{
 };
 use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
+use hypertide_storage::{
+    ChunkStore, IndexLookup, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top,
+};
 
 use super::{
     TextCondition,
@@ -31,6 +33,9 @@ use crate::OwnRows;
 
 /// Number of rows up to which the batches of a top-k scan are combined.
 const COMBINED_ROWS: usize = 256;
+/// Factor between two guesses of the rows of an index that a top-k scan needs, and their greatest number.
+const GUESS_FACTOR: usize = 16;
+const GUESSED_ROWS_MAX: usize = 16_384;
 
 /// Totals over the scans of a fragment, updated while they run.
 #[derive(Debug, Default)]
@@ -193,23 +198,60 @@ impl Reader {
         }
     }
 
-    /// Starts the scan of a chunk with everything that lets it skip rows.
-    fn open(&mut self, chunk: ScannedChunk) -> Result<Scan> {
-        self.spec.enter_chunk(chunk.id);
+    /// Starts a scan of the rows of a chunk that pass the conditions of a specification.
+    fn filtered_scan(&self, spec: &ScanSpec, chunk: &ScannedChunk) -> Result<Scan> {
         let binding = &self.bound.binding;
-        binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
         let request = ScanRequest {
             chunk: chunk.id,
             last: chunk.last,
             snapshot: binding.snapshot,
             own: binding.own.as_ref().map(|own| own.of_chunk(chunk.id)),
-            columns: self.spec.read_schema(),
-            predicate: self.spec.predicate.clone(),
+            columns: spec.read_schema(),
+            predicate: spec.predicate.clone(),
         };
         let scan = binding.store.scan(request).map_err(store_error)?;
-        let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
-        let texts = self.spec.text_conditions.iter().map(TextCondition::to_filter);
-        scan = scan.with_text_filters(texts.collect()).with_lookups(self.spec.index_lookups());
+        let scan = scan.knowing(spec.tested_schema()).with_shortcuts(binding.shortcuts);
+        let texts = spec.text_conditions.iter().map(TextCondition::to_filter);
+        Ok(scan.with_text_filters(texts.collect()).with_lookups(spec.index_lookups()))
+    }
+
+    /// Returns the specification of a top-k scan with a further term that enough rows pass, if an index of the order finds one.
+    fn bound_by_index(&self, scan: &mut Scan, chunk: &ScannedChunk) -> Result<Option<ScanSpec>> {
+        let Some(ScanOrder { column, descending, rows: Some(wanted) }) = &self.spec.order else {
+            return Ok(None);
+        };
+        if self.spec.index_on_stored(column).is_none()
+            || self.spec.index_lookups().iter().any(IndexLookup::has_list)
+        {
+            return Ok(None);
+        }
+        // Some of the first rows may be deleted, or fail other conditions.
+        let counts = std::iter::successors(Some(wanted.saturating_mul(2)), |count| {
+            count.checked_mul(GUESS_FACTOR)
+        });
+        for count in counts.take_while(|count| (1..=GUESSED_ROWS_MAX).contains(count)) {
+            let Some(test) = scan.bound_first(column, *descending, count) else { break };
+            let mut spec = self.spec.clone();
+            spec.predicate.terms.push(Term { column: column.clone(), test });
+            spec.tested.extend(self.spec.columns.iter().find(|own| own.name == *column).cloned());
+            let mut probe = self.filtered_scan(&spec, chunk)?.limit(*wanted as u64);
+            let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
+            if found.map_err(store_error)? == *wanted {
+                return Ok(Some(spec));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Starts the scan of a chunk with everything that lets it skip rows.
+    fn open(&mut self, chunk: ScannedChunk) -> Result<Scan> {
+        self.spec.enter_chunk(chunk.id);
+        let binding = &self.bound.binding;
+        binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
+        let mut scan = self.filtered_scan(&self.spec, &chunk)?;
+        if let Some(bounded) = self.bound_by_index(&mut scan, &chunk)? {
+            scan = self.filtered_scan(&bounded, &chunk)?;
+        }
         if let Some(ranges) = chunk.since {
             let Some(time) = &self.spec.time else {
                 return internal_err!("a scan since a commit needs a time column");

@@ -45,7 +45,7 @@ pub struct ScannedChunk {
 /// Sort column of a scan whose first rows in this order are needed first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanOrder {
-    /// Name of a column of integers, decimals, timestamps or dates.
+    /// Name of a column of integers, decimals, timestamps or dates; in an ordinary table also of texts.
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,

@@ -16,10 +16,10 @@ mod copied_tables;
 pub(crate) mod current_row;
 pub(crate) mod explained;
 mod function_calls;
-mod in_group;
 mod newer_rows;
 mod parent_keys;
 pub(crate) mod part_programs;
+mod point_change;
 mod referential_actions;
 pub(crate) mod row_by_row;
 mod row_locks;
@@ -194,16 +194,27 @@ async fn run_attempts(
             result => return result,
         }
     }
-    let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     let mut alone = None;
-    if is_transaction
-        && !session.locks.has_claim()
-        && matches!(ast, Ast::Update(_) | Ast::Delete(_))
-        && table.is_some_and(|table| group_commit::takes_table(&table))
-        && let Some(rows) =
-            Box::pin(in_group::run(session, ast, prepared, values, &mut alone)).await?
+    if let Some(table) =
+        table.filter(|table| identified.is_none() && group_commit::takes_table(table))
     {
-        return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
+        let is_buffered =
+            session.block.writer().is_some_and(|writer| writer.buffers_keys_of(table.id));
+        let rows = match ast {
+            Ast::Update(_) if is_buffered => {
+                Box::pin(point_change::update_buffered(session, ast, prepared, values)).await?
+            }
+            Ast::Update(_) | Ast::Delete(_)
+                if session.status() == TransactionStatus::Idle && !session.locks.has_claim() =>
+            {
+                Box::pin(point_change::run_in_group(session, ast, prepared, values, &mut alone))
+                    .await?
+            }
+            _ => None,
+        };
+        if let Some(rows) = rows {
+            return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
+        }
     }
     let mut attempts = Box::pin(Attempts::begin(session)).await?;
     let last_request = session.locks.last_request();

@@ -192,10 +192,10 @@ impl<'a> InsertSink<'a> {
 
 /// Returns true if [`put_compiled`] can write the rows of a statement, which then reads no rows, not even to compare keys.
 pub(crate) fn only_appends(insert: &CompiledInsert) -> bool {
-    // No statement that fires a trigger is compiled, and the writer routes rows and notes their foreign keys.
+    // The writer routes rows and notes their foreign keys.
     let WriteNeeds { unique_keys, triggers: _, row_rules: _, routing: _, foreign_keys: _ } =
         WriteNeeds::of(&insert.table);
-    insert.conflict.is_none() && !unique_keys
+    insert.conflict.is_none() && !unique_keys && !insert.fires_triggers
 }
 
 /// Like [`InsertSink::put`] for a statement that [`only_appends`], which saves the cost of a [`Frame`].

@@ -6,7 +6,7 @@
 //! since the snapshot or is about to. Only after that are the rows written. A key that was free when it was checked is
 //! therefore still free at the commit. NULL values differ from each other, unless the key has NULLS NOT DISTINCT.
 //!
-//! In an ordered append, the replicas do all three steps in one request (`unique_keys/ordered_append.rs`).
+//! An optimistic insert does all three steps in one round (`unique_keys/optimistic_insert.rs`).
 //!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
 //! If an earlier one was closed only after the snapshot, rows may be missing: the statement then runs again. Open
@@ -15,7 +15,7 @@
 mod bulk_upsert;
 mod key_holders;
 mod key_search;
-mod ordered_append;
+mod optimistic_insert;
 mod replica_lookup;
 mod skipped_rows;
 mod table_keys;
@@ -185,7 +185,7 @@ impl Keyed<'_> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
         let keys = &TableKeys::new(self.frame, self.table).await?;
-        if self.try_ordered_append(keys, writer, &rows, deadline).await? {
+        if self.try_one_round(keys, writer, &rows, deadline).await? {
             writer.note_inserted(self.table, &rows).await?;
             if let Some(firing) = firing {
                 Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;

@@ -83,6 +83,7 @@ impl Session {
         writer.begin_statement();
         writer.watch_rows(&self.cursors.updatable_tables());
         writer.repeats_reads = self.repeats_reads();
+        writer.set_in_block(self.block.status() == TransactionStatus::Open);
         Ok(writer)
     }
 

@@ -47,6 +47,8 @@ pub struct CompiledWrites {
     keys: GenerationCache<(TableId, String), Arc<KeyPrograms>>,
     /// The lookups by these keys, likewise.
     pub(crate) lookups: GenerationCache<(TableId, String), Arc<KeyLookups>>,
+    /// The lookups of only the referenced columns of a parent, by their stored names.
+    pub(crate) parent_lookups: GenerationCache<(TableId, Vec<String>), Arc<KeyLookups>>,
 }
 
 impl Session {

@@ -1,7 +1,7 @@
 //! Checks of foreign keys at the end of a statement and at the commit. `docs/internals/lock-protocol.md` has the rules.
 //!
 //! ```text
-//! noted keys ── wait for a remover, hold ── cache of the access node ── query of the parent ── search of the child ── 23503
+//! noted keys ── known to the block ── wait for a remover, hold ── cache of the access node ── parent ── child ── 23503
 //! ```
 //!
 //! Each step passes on only the keys that it cannot settle. Steady ingest ends at the cache, and sends no message.
@@ -184,7 +184,17 @@ impl Session {
         };
         let mut portions = log.joined();
         while let Some(rows) = portions.try_next().await? {
-            let keys = KeyValues { key, rows };
+            let mut keys = KeyValues { key, rows };
+            // DDL of the block may remove rows without a tombstone.
+            let uses_known = check.side == ChangedSide::Child
+                && writer.is_in_block()
+                && !writer.context().has_staged_ddl();
+            if uses_known {
+                keys = writer.references.known.without_known(check.id, keys)?;
+            }
+            if keys.count() == 0 {
+                continue;
+            }
             if check.side == ChangedSide::Child {
                 self.hold_referenced(&keys).await?;
             }
@@ -194,6 +204,9 @@ impl Session {
                 break;
             }
             check.run(self, writer, &image, &keys).await?;
+            if uses_known && !check.may_be_unused {
+                writer.references.known.add(Some(check.id), &keys)?;
+            }
             if check.side == ChangedSide::Child {
                 if self.block.settled_view().is_some() {
                     Box::pin(key_check::warn_of_newer_keys(self, writer, check.id, &keys)).await?;

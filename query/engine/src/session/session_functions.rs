@@ -64,7 +64,7 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("hypertide_last_commit", Bigint(|frame, _| frame.facts.last_index.try_into().ok())),
     function("pg_relation_size", VolatileBigint(sizes::relation_size)),
     function("pg_table_size", VolatileBigint(sizes::relation_size)),
-    function("pg_total_relation_size", VolatileBigint(sizes::relation_size)),
+    function("pg_total_relation_size", VolatileBigint(sizes::total_size)),
     function("pg_indexes_size", VolatileBigint(sizes::indexes_size)),
     function("pg_database_size", VolatileBigint(sizes::database_size)),
     function("pg_tablespace_size", VolatileBigint(sizes::tablespace_size)),

@@ -1,6 +1,7 @@
 //! PostgreSQL's size functions, such as `pg_total_relation_size`.
 //!
-//! A table has the size of all replicas of its chunks. Each batch of rows asks each data node once. A size is NULL if the
+//! A table has the size of all replicas of its chunks, and an index that of its memory there.
+//! Each batch of rows asks each data node once. A size is NULL if the
 //! role may not measure it or a data node does not respond, so that tools can still list the tables.
 
 pub(crate) mod replica_reports;
@@ -12,11 +13,12 @@ use arrow::{
     compute::cast,
     datatypes::{DataType, Int64Type},
 };
+use hypertide_distributed::ScanIndex;
 use hypertide_meta::{
     Image,
     catalog::{Catalog, Chunk, Relation, Table},
 };
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::{ids::ChunkId, wire::storage::ChunkReport};
 use hypertide_runtime::{
     Error,
     access::{Object, Right},
@@ -25,26 +27,87 @@ use hypertide_system_catalog::{
     chunk_relations::ChunkRelation, pg_catalog, pg_catalog::oid, typed_row::signed,
 };
 
-use self::replica_reports::ReplicaReports;
+use self::replica_reports::{ReplicaReports, stored_bytes};
 use super::{Frame, sequences::wait_for};
 
 const INVALID_PARAMETER_VALUE: &str = "22023";
 
-/// `pg_relation_size`, `pg_table_size` and `pg_total_relation_size`.
+/// The bytes of a relation that a function counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CountedBytes {
+    /// The rows of a table, or the memory of an index.
+    Own,
+    Indexes,
+    Total,
+}
+
+/// Returns the size of each relation in the first argument.
+fn measure_relations(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    counted: CountedBytes,
+) -> Result<Vec<Option<i64>>, Error> {
+    let image = &frame.snapshot.image;
+    let oids = first_argument(arguments, &DataType::Int64)?;
+    let oids = oids.as_primitive::<Int64Type>();
+    let measured = |oid| {
+        let index = oid::index(image, oid);
+        let chunks = chunks_of(
+            image,
+            index.as_ref().map_or(oid, |index| oid::of_relation(index.relation.id())),
+        )?;
+        let table = chunks.first().and_then(|chunk| image.catalog.table(chunk.table));
+        let mut indexes =
+            table.map(|table| ScanIndex::all_of(&image.catalog, table)).unwrap_or_default();
+        indexes.retain(|own| match &index {
+            Some(index) => counted != CountedBytes::Indexes && own.name() == index.name(),
+            None => counted != CountedBytes::Own,
+        });
+        let has_rows = index.is_none() && counted != CountedBytes::Indexes;
+        Some((
+            if has_rows || !indexes.is_empty() { chunks } else { Vec::new() },
+            has_rows,
+            table,
+            indexes,
+        ))
+    };
+    let distinct: BTreeSet<i64> = oids.iter().flatten().collect();
+    let reports = measure_chunks(
+        frame,
+        distinct.into_iter().filter_map(measured).flat_map(|own| own.0).collect(),
+    )?;
+    let size = |oid| {
+        let (chunks, has_rows, table, indexes) = measured(oid?)?;
+        let bytes = reports.sum_replicas(&chunks, |report| {
+            let built = report.indexes.iter().filter(|size| {
+                indexes
+                    .iter()
+                    .any(|index| table.is_some_and(|table| index.is_served_by(table, size)))
+            });
+            built.map(|size| size.bytes).sum::<u64>()
+                + if has_rows { stored_bytes(report) } else { 0 }
+        });
+        bytes.map(signed)
+    };
+    Ok(oids.iter().map(size).collect())
+}
+
+/// `pg_total_relation_size`.
+pub(super) fn total_size(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    _: usize,
+) -> Result<Int64Array, Error> {
+    measure_relations(frame, arguments, CountedBytes::Total).map(Int64Array::from)
+}
+
+/// `pg_relation_size` and `pg_table_size`.
 pub(super) fn relation_size(
     frame: &Frame,
     arguments: &[ArrayRef],
     _: usize,
 ) -> Result<Int64Array, Error> {
-    let image = &frame.snapshot.image;
-    let oids = first_argument(arguments, &DataType::Int64)?;
-    let oids = oids.as_primitive::<Int64Type>();
-    let distinct: BTreeSet<i64> = oids.iter().flatten().collect();
-    let reports = measure_chunks(
-        frame,
-        distinct.iter().filter_map(|oid| chunks_of(image, *oid)).flatten().collect(),
-    )?;
-    let sizes = oids.iter().map(|oid| reports.complete_bytes(&chunks_of(image, oid?)?).map(signed));
+    let sizes = measure_relations(frame, arguments, CountedBytes::Own)?.into_iter();
     let Some(forks) = arguments.get(1) else { return Ok(sizes.collect()) };
     let forks = cast(forks, &DataType::Utf8)?;
     let of_forks = sizes.zip(forks.as_string::<i32>()).map(|(size, fork)| match fork {
@@ -58,15 +121,13 @@ pub(super) fn relation_size(
     of_forks.collect()
 }
 
-/// `pg_indexes_size`. Indexes take no space.
+/// `pg_indexes_size`.
 pub(super) fn indexes_size(
     frame: &Frame,
     arguments: &[ArrayRef],
     _: usize,
 ) -> Result<Int64Array, Error> {
-    let oids = first_argument(arguments, &DataType::Int64)?;
-    let oids = oids.as_primitive::<Int64Type>().iter();
-    Ok(oids.map(|oid| chunks_of(&frame.snapshot.image, oid?).and(Some(0))).collect())
+    measure_relations(frame, arguments, CountedBytes::Indexes).map(Int64Array::from)
 }
 
 /// `pg_database_size`, by name or OID; NULL for an unknown database.
@@ -88,7 +149,10 @@ pub(super) fn database_size(
     let distinct: std::collections::BTreeSet<_> = names.iter().collect();
     let reports =
         measure_chunks(frame, distinct.into_iter().filter_map(chunks_in).flatten().collect())?;
-    Ok(names.iter().map(|name| reports.complete_bytes(&chunks_in(name)?).map(signed)).collect())
+    Ok(names
+        .iter()
+        .map(|name| reports.sum_replicas(&chunks_in(name)?, stored_bytes).map(signed))
+        .collect())
 }
 
 /// `pg_tablespace_size`, by name or OID: the size of all databases, or NULL for another tablespace than theirs.
@@ -99,7 +163,7 @@ pub(super) fn tablespace_size(
 ) -> Result<Int64Array, Error> {
     let names = first_argument(arguments, &DataType::Utf8)?;
     let chunks: Vec<&Chunk> = frame.snapshot.image.catalog.chunks().collect();
-    let size = measure_chunks(frame, chunks.clone())?.complete_bytes(&chunks);
+    let size = measure_chunks(frame, chunks.clone())?.sum_replicas(&chunks, stored_bytes);
     let is_default = |name: &&str| matches!(*name, "pg_default" | "1663");
     Ok(names
         .as_string::<i32>()
@@ -142,9 +206,9 @@ struct MeasuredChunks {
 
 impl MeasuredChunks {
     /// Returns `None` if the role may not measure one of the chunks, or if a report is missing.
-    fn complete_bytes(&self, chunks: &[&Chunk]) -> Option<u64> {
+    fn sum_replicas(&self, chunks: &[&Chunk], bytes: impl Fn(&ChunkReport) -> u64) -> Option<u64> {
         let are_measured = chunks.iter().all(|chunk| self.ids.contains(&chunk.id));
-        self.reports.complete_bytes(chunks).filter(|_| are_measured)
+        self.reports.sum_replicas(chunks, bytes).filter(|_| are_measured)
     }
 }
 

@@ -88,7 +88,7 @@ impl Cluster {
         let dir = self.root.path().join(format!("data{}", self.nodes.len() + 1));
         let channels = self.channels.clone();
         let (node, server, address) =
-            self.runtime.block_on(data_node(name, (dir, 0), access, channels));
+            self.runtime.block_on(data_node(name, store_config(dir), access, channels));
         self.nodes.push(Arc::clone(&node));
         self.servers.push(server);
         (node, address)
@@ -97,14 +97,47 @@ impl Cluster {
     /// Starts a data node on a runtime of its own, whose end is that of a killed process. The node accepts no rows while
     /// it has less free disk space than `reserve_bytes`.
     pub(crate) fn start_node_apart(&self, name: &str, reserve_bytes: u64) -> Runtime {
-        let (runtime, dir) = (Runtime::new().expect("a runtime"), self.root.path().join(name));
+        let store = store_config(self.root.path().join(name));
+        self.start_store_apart(name, StoreConfig { space_reserve_bytes: reserve_bytes, ..store }).0
+    }
+
+    fn start_store_apart(&self, name: &str, store: StoreConfig) -> (Runtime, Arc<DataNode>) {
+        let runtime = Runtime::new().expect("a runtime");
         let (access, channels) = (vec![self.access.clone()], Channels::default());
-        runtime.block_on(async {
-            let (node, ..) = data_node(name, (dir, reserve_bytes), access, channels).await;
+        let node = runtime.block_on(async {
+            let (node, ..) = data_node(name, store, access, channels).await;
             let ready = tokio::time::timeout(PATIENCE, node.ready()).await;
             ready.expect("soon").expect("it registers");
+            node
         });
-        runtime
+        (runtime, node)
+    }
+
+    /// Starts a data node that writes to its journal only when a request waits for that.
+    pub(crate) fn start_lazy_node(&self) -> (Runtime, Arc<DataNode>) {
+        self.start_store_apart(
+            "lazy",
+            StoreConfig { background: false, ..store_config(self.root.path().join("lazy")) },
+        )
+    }
+
+    /// Restarts such a node with the journal that it has written so far.
+    pub(crate) fn cut_power(
+        &self,
+        (runtime, node): (Runtime, Arc<DataNode>),
+    ) -> (Runtime, Arc<DataNode>) {
+        let files = std::fs::read_dir(node.store().dir())
+            .expect("it has files")
+            .map(|file| file.expect("a file").path());
+        let files = files.filter(|path| path.file_stem().is_some_and(|name| name == "journal"));
+        let journal: Vec<_> =
+            files.map(|path| (std::fs::read(&path).expect("it is readable"), path)).collect();
+        drop(runtime);
+        node.store().close();
+        for (bytes, path) in journal {
+            std::fs::write(path, bytes).expect("it is writable");
+        }
+        self.start_lazy_node()
     }
 
     /// Opens a session.
@@ -256,21 +289,24 @@ async fn access_node(
     (meta, server, rpc)
 }
 
+fn store_config(dir: std::path::PathBuf) -> StoreConfig {
+    StoreConfig {
+        flush_bytes: 1 << 20,
+        flush_age: Duration::from_secs(1),
+        memory_bytes: MEMORY_BYTES,
+        space_reserve_bytes: 0,
+        ..StoreConfig::new(dir)
+    }
+}
+
 async fn data_node(
     name: &str,
-    (dir, space_reserve_bytes): (std::path::PathBuf, u64),
+    store: StoreConfig,
     access: Vec<String>,
     channels: Channels,
 ) -> (Arc<DataNode>, JoinHandle<()>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let rpc = listener.local_addr().expect("bound").to_string();
-    let store = StoreConfig {
-        flush_bytes: 1 << 20,
-        flush_age: Duration::from_secs(1),
-        memory_bytes: MEMORY_BYTES,
-        space_reserve_bytes,
-        ..StoreConfig::new(dir)
-    };
     let config = NodeConfig {
         store,
         name: name.to_owned(),

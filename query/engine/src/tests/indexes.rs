@@ -72,6 +72,55 @@ fn plans_name_their_indexes_and_read_only_the_blocks_with_rows() {
     }
 }
 
+#[test]
+fn an_index_finds_ranges_of_texts_and_the_first_rows_of_an_order() {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    // Each block has the least and the greatest values but for a few, so that zone maps exclude none.
+    let rows = "SELECT n, k, 'w' || lpad(k::text, 6, '0') FROM generate_series(0, 49999) n, \
+                LATERAL (SELECT CASE n % 1000 WHEN 0 THEN 500 WHEN 1 THEN 49000 ELSE n * 7 % 50000 END AS k) x";
+    for sql in [
+        "CREATE TABLE w (id int PRIMARY KEY, n int, word text)",
+        &format!("INSERT INTO w {rows}"),
+        "CREATE INDEX by_word ON w (word)",
+        "CREATE INDEX by_n ON w (n)",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    cluster.flush();
+    let queries = [
+        ("SELECT id FROM w WHERE word BETWEEN 'w020001' AND 'w020009' ORDER BY id", "by_word"),
+        ("SELECT word FROM w WHERE word > 'w030000' ORDER BY word LIMIT 3", "by_word"),
+        ("SELECT word FROM w ORDER BY word DESC NULLS LAST LIMIT 3", "by_word"),
+        ("SELECT n FROM w WHERE n > 20000 ORDER BY n LIMIT 3", "by_n"),
+        ("SELECT n FROM w ORDER BY n LIMIT 3", "by_n"),
+    ];
+    for change in [
+        "SELECT 1",
+        "DELETE FROM w WHERE n < 300 OR n > 49700 OR n BETWEEN 30000 AND 30100",
+        "UPDATE w SET n = NULL, word = NULL WHERE n <> 700",
+    ] {
+        must(&cluster, &mut session, change);
+        for (query, index) in queries {
+            must(&cluster, &mut session, "SET hypertide.enable_indexes = off");
+            let expected = must(&cluster, &mut session, query);
+            must(&cluster, &mut session, "RESET hypertide.enable_indexes");
+            (0..3)
+                .for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
+            let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
+            assert!(plan.contains(&format!("Indexes: {index}\n")), "{query}: {plan}");
+        }
+    }
+    let shown = "SELECT indexrelname, idx_scan > 0 AS used, pg_relation_size(indexrelid) > 50000 * 8 AS built FROM pg_stat_user_indexes ORDER BY 1";
+    assert_eq!(
+        must(&cluster, &mut session, shown),
+        "indexrelname|used|built\nby_n|t|t\nby_word|t|t\nw_pkey|f|f\nSELECT 3\n"
+    );
+    let sums = "SELECT pg_indexes_size('w') = pg_relation_size('by_n') + pg_relation_size('by_word') AS indexes, \
+                pg_total_relation_size('w') > pg_indexes_size('w') AS total, idx_scan > seq_scan AS scans FROM pg_stat_user_tables";
+    assert_eq!(must(&cluster, &mut session, sums), "indexes|total|scans\nt|t|t\nSELECT 1\n");
+}
+
 fn random_change(step: u64, key: u64, below: &mut impl FnMut(u64) -> u64) -> String {
     let new =
         format!("INSERT INTO t VALUES ({}, 'm{key}', {key}, '{key}', false)", ROWS + below(9));

@@ -104,9 +104,7 @@ impl TableTriggers {
         for trigger in &self.table.triggers {
             for event in &planned.events {
                 if !trigger.mode.fires(self.is_replica)
-                    || !trigger.rule.clauses.events.contains(event)
-                    || (*event == TriggerEvent::Update
-                        && !watches(&self.table, trigger, planned.assigned))
+                    || !planned.concerns(&self.table, trigger, *event)
                 {
                     continue;
                 }
@@ -464,7 +462,7 @@ fn size_of_rows(rows: &RecordBatch) -> usize {
 
 /// Returns true if an UPDATE of the columns at these positions concerns a trigger. A generated column changes with its inputs,
 /// which any BEFORE trigger may set.
-fn watches(table: &Table, trigger: &Trigger, assigned: &[usize]) -> bool {
+pub(super) fn watches(table: &Table, trigger: &Trigger, assigned: &[usize]) -> bool {
     let may_set_any = table.triggers.iter().map(|other| &other.rule.clauses).any(|other| {
         other.is_before && other.is_for_row && other.events.contains(&TriggerEvent::Update)
     });

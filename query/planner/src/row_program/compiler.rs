@@ -6,7 +6,7 @@ use arrow::{compute::SortOptions, datatypes::DataType};
 use datafusion::{
     catalog::Session as _, common::ScalarValue, datasource::source_as_provider, logical_expr::Expr,
 };
-use hypertide_distributed::ScanOrder;
+use hypertide_distributed::{ScanIndex, ScanOrder, ScanSpec};
 use hypertide_sql::{
     binder::{
         RowsTable,
@@ -328,7 +328,7 @@ impl<'a> ProgramCompiler<'a> {
         let mut read: BTreeSet<usize> = scan.columns.iter().map(|(_, at)| *at).collect();
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
         let limit = limit.filter(|limit| remaining.is_empty() && limit.fetch.is_some());
-        let order = limit.and_then(|limit| scan_order(scan, table, limit.order.first()?));
+        let order = limit.and_then(|limit| scan_order(scan, table, limit.order.first()?, self.ctx));
         let counts = limit.filter(|limit| limit.order.is_empty() || order.is_some());
         let counts = counts.and_then(|limit| self.counts_of(limit));
         let lookup =
@@ -429,12 +429,20 @@ fn layout_of(scan: &TableScan) -> Vec<(ColumnId, DataType)> {
 }
 
 /// Returns the order in which a scan finds the first rows by a sort key.
-fn scan_order(scan: &TableScan, table: &StoredTable, key: &SortKey) -> Option<ScanOrder> {
+fn scan_order(
+    scan: &TableScan,
+    table: &StoredTable,
+    key: &SortKey,
+    ctx: &QueryContext,
+) -> Option<ScanOrder> {
     let (_, at) =
         scan.columns.iter().find(|(id, _)| key.expression.kind == ScalarKind::Column(*id))?;
     let column = table.table().columns.columns.get(*at)?;
+    let indexes = ScanIndex::all_of(&ctx.statement().snapshot.defining().catalog, table.table());
+    let spec = ScanSpec { indexes, ..ScanSpec::of(table.table(), Some(&[*at])) };
     // A scan reads rows with values first.
-    let is_fit = gives_order(column.column_type) && !(column.nullable && key.nulls_first);
+    let is_fit = gives_order(column.column_type, spec.index_on(&column.name).is_some())
+        && !(column.nullable && key.nulls_first);
     is_fit.then(|| ScanOrder {
         column: column.name.clone(),
         descending: key.descending,

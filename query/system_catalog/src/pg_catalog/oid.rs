@@ -178,7 +178,7 @@ pub(crate) fn of_index(index: &RelationIndex<'_>) -> i64 {
 }
 
 /// Returns the index with this OID.
-pub(crate) fn index(image: &Image, oid: i64) -> Option<RelationIndex<'_>> {
+pub fn index(image: &Image, oid: i64) -> Option<RelationIndex<'_>> {
     [(KEYS, KEYS_OF_TABLE), (INDEXES, INDEXES_MAX as u64)].into_iter().find_map(|(first, count)| {
         let id = TableId(u64::try_from(oid.checked_sub(first)?).ok()? / count);
         RelationIndex::all_of(&image.catalog, relation(image, of_relation(id))?)

@@ -2,14 +2,21 @@
 //!
 //! Rows are checked and have their chunks before they enter the buffer, so an error in them belongs to their own statement.
 //! They stay until the buffer is full, or until the transaction reads, sets a savepoint, writes in another way or commits.
+//! Rows with unique keys enter it once these are reserved, and an UPDATE by key can [replace](Writer::replace_buffered) them there.
 //! The buffer is always older than the rows that the writer collects or encodes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arrow::{array::RecordBatch, compute::concat_batches, datatypes::DataType};
+use arrow::{
+    array::{BooleanArray, RecordBatch},
+    compute::{and, concat_batches, kernels::cmp::eq},
+    datatypes::DataType,
+};
+use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::ids::{ChunkId, TableId};
 use hypertide_runtime::Error;
+use hypertide_sql::pg_types::stored_form::from_stored;
 use hypertide_storage::batch::{Encoded, encode_quickly};
 
 use super::{LoggedPart, PartKind, Writer, blocking};
@@ -47,7 +54,26 @@ struct BufferedAppend {
     bytes: usize,
 }
 
+/// A row that was found in the buffer. Valid until the writer changes.
+#[derive(Debug)]
+pub struct BufferedRow {
+    /// Positions of its append, and in that.
+    append: usize,
+    position: usize,
+    /// The row, with the columns of its table.
+    pub row: RecordBatch,
+}
+
 impl AppendBuffer {
+    /// Returns true if all rows have unique keys.
+    pub(super) fn has_only_reserved_rows(&self) -> bool {
+        self.appends.iter().all(|append| !append.table.columns.keys.is_empty())
+    }
+
+    pub(super) fn has_rows_of(&self, table: TableId) -> bool {
+        self.appends.iter().any(|append| append.table.id == table)
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.appends.is_empty()
     }
@@ -104,7 +130,6 @@ impl Writer {
         groups: &mut Vec<Group>,
     ) -> Result<bool, Error> {
         if groups.is_empty()
-            || !table.columns.keys.is_empty()
             || !self.gathers.is_empty()
             || !self.encoding.is_empty()
             || rows.get_array_memory_size() > APPEND_BYTES_MAX
@@ -133,6 +158,78 @@ impl Writer {
             self.buffer.merge_recent()?;
             self.memory.resize(others + self.buffer.bytes);
         }
+        Ok(true)
+    }
+
+    /// Returns true if the buffer has rows with unique keys of a table, and no rows without.
+    pub fn buffers_keys_of(&self, table: TableId) -> bool {
+        self.buffer.has_rows_of(table) && self.buffer.has_only_reserved_rows()
+    }
+
+    /// Finds the buffered row in which the columns at some positions have these values.
+    pub fn find_buffered(
+        &self,
+        table: &Table,
+        key: &[(usize, ScalarValue)],
+    ) -> Result<Option<BufferedRow>, Error> {
+        let schema = table.columns.to_arrow();
+        for (append, BufferedAppend { table: own, rows, .. }) in
+            self.buffer.appends.iter().map(Arc::as_ref).enumerate().rev()
+        {
+            if (own.id, own.version) != (table.id, table.version) {
+                continue;
+            }
+            let mut matches = BooleanArray::from(vec![true; rows.num_rows()]);
+            for (at, value) in key {
+                let values = from_stored(rows.column(*at), &value.data_type())?;
+                matches = and(&matches, &eq(&values, &value.to_scalar()?)?)?;
+            }
+            if let Some(position) = matches.iter().position(|is_equal| is_equal == Some(true)) {
+                let columns = rows.columns().iter().zip(schema.fields());
+                let columns = columns.map(|(values, field)| {
+                    from_stored(&values.slice(position, 1), field.data_type())
+                });
+                let row =
+                    RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
+                return Ok(Some(BufferedRow { append, position, row }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces a buffered row by a checked one with the same keys. Returns false if there is no room for it.
+    pub fn replace_buffered(
+        &mut self,
+        old: &BufferedRow,
+        new: &RecordBatch,
+    ) -> Result<bool, Error> {
+        let place = self.buffer.appends.get_mut(old.append).expect("the row was found there");
+        let (all, new) = (&place.rows, stored_rows(new)?);
+        let rows = match all.num_rows() {
+            1 => new,
+            count => {
+                let after = old.position + 1;
+                concat_batches(
+                    all.schema_ref(),
+                    [&all.slice(0, old.position), &new, &all.slice(after, count - after)],
+                )?
+            }
+        };
+        let bytes = append_bytes(&rows);
+        let total = self.buffer.bytes - place.bytes + bytes;
+        if total > BUFFER_BYTES_MAX {
+            return Ok(false);
+        }
+        let table = Arc::clone(&place.table);
+        *place = Arc::new(BufferedAppend {
+            table: Arc::clone(&table),
+            rows,
+            positions: place.positions.clone(),
+            bytes,
+        });
+        self.buffer.bytes = total;
+        self.charge_parts();
+        self.changes_of(&table).updated += 1;
         Ok(true)
     }
 

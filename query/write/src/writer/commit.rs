@@ -77,6 +77,7 @@ impl Writer {
         {
             return Ok(Committed::Empty);
         }
+        self.set_in_block(false);
         let deadline = self.allow_resending(deadline);
         loop {
             let result = self.propose(write, deadline).await;
@@ -102,7 +103,7 @@ impl Writer {
         CommitGuard::default().over(self.commit(None, deadline)).await
     }
 
-    /// Waits until the rows of a complete statement are durable on every replica. The rows of a chunk that was closed
+    /// Waits until every replica has the rows of a complete statement. The rows of a chunk that was closed
     /// go to its successor. So no caller may still be reading them.
     pub async fn flush_statement(&mut self, deadline: Instant) -> Result<(), Error> {
         let deadline = self.allow_resending(deadline);
@@ -293,7 +294,7 @@ impl Writer {
         let part = |share: &Share| CommitPart {
             chunk: share.chunk.id,
             epoch: share.keyed.unwrap_or(share.chunk.epoch),
-            acks: share.covered(),
+            acks: self.durable_disks(share),
             hash: hypertide_storage::part_hash(share.live_parts().map(|part| part.hash)),
             rows: share.rows,
             table_version: share.table.version,

@@ -40,6 +40,9 @@ impl Writer {
 
     pub async fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).inserted += rows.num_rows() as u64;
+        if self.is_in_block() && table.is_referenced() && rows.num_rows() > 0 {
+            self.references.known.note_inserted(&self.context.catalog.image().catalog, table, rows);
+        }
         self.note_references(table, None, rows).await
     }
 

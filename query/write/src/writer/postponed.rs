@@ -138,6 +138,10 @@ impl Writer {
 impl PostponedWrite {
     /// Returns true if both writes can be parts of one transaction.
     pub(super) fn fits_beside(&self, other: &Self) -> bool {
+        #[cfg(feature = "bug_group_ignores_overlap")]
+        if hypertide_proto::planted::shown("bug_group_ignores_overlap") {
+            return self.chunk == other.chunk;
+        }
         let overlaps = |(_, own): &(Chunk, Tombstone)| {
             other.tombstones.iter().any(|(_, one)| own.overlaps(one))
         };

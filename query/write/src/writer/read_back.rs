@@ -17,11 +17,17 @@ impl Writer {
         if self.is_all_buffered() && hypertide_proto::planted::shown("bug_read_skips_buffer") {
             return true;
         }
-        if !self.buffer.is_empty() {
-            return false;
-        }
+        self.buffer.is_empty() && self.has_stored_parts(image)
+    }
+
+    /// Returns true if only buffered rows with unique keys keep the transaction from being [readable](Self::is_readable_in).
+    pub fn lacks_only_reserved_rows(&self, image: &Image) -> bool {
+        self.buffer.has_only_reserved_rows() && self.has_stored_parts(image)
+    }
+
+    fn has_stored_parts(&self, image: &Image) -> bool {
         self.shares.values().all(|share| {
-            let is_whole = |rid: &_| share.is_readable_at(*rid);
+            let is_whole = |rid: &_| share.is_readable_at(*rid) && !self.is_sync_due(share, *rid);
             let chunk = image.catalog.chunk(share.chunk.id);
             share.readable_count() == 0
                 || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))

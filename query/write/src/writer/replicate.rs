@@ -3,6 +3,7 @@
 //! The replicas change while a statement runs: the leader removes dead ones and seals chunks that cannot be written. So
 //! every wait ends as soon as the catalog no longer requires what it waits for.
 
+mod deferred_syncs;
 mod part_spool;
 mod witnesses;
 
@@ -20,8 +21,8 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use hypertide_storage::batch::Encoded;
 
-pub(super) use self::part_spool::PartSpool;
 use self::part_spool::read_payloads;
+pub(super) use self::{deferred_syncs::DeferredSyncs, part_spool::PartSpool};
 use super::{Members, RETRY_DELAY, RowConflict, Share, Writer};
 use crate::{
     deliver::{Delivery, Refused, Shipment, contended, prepare},
@@ -115,7 +116,7 @@ impl Writer {
         absent_keys: Vec<KeyLookup>,
         deadline: Instant,
     ) {
-        let parts = numbers
+        let parts: Vec<_> = numbers
             .iter()
             .filter_map(|(chunk, number)| {
                 let share = self.shares.get(chunk)?;
@@ -124,30 +125,36 @@ impl Writer {
             })
             .collect();
         let (context, txn) = (Arc::clone(&self.context), self.txn.id());
-        let chunks = numbers.iter().filter_map(|(chunk, _)| self.shares.get(chunk));
-        let chunks: BTreeMap<ChunkId, (Epoch, ChunkState)> =
-            chunks.map(|share| (share.chunk.id, (share.chunk.epoch, share.chunk.state))).collect();
+        let sync = self.choose_sync(parts.iter().map(|(part, _)| part));
+        let state = |share: &Share| (share.chunk.id, (share.chunk.epoch, share.chunk.state));
+        let chunks: BTreeMap<ChunkId, (Epoch, ChunkState)> = match numbers.is_empty() {
+            true => self.shares.values().map(state).collect(),
+            false => {
+                numbers.iter().filter_map(|(chunk, _)| self.shares.get(chunk)).map(state).collect()
+            }
+        };
         let _connections = self.context.append_queues.runtime().enter();
         self.under_way.spawn(async move {
             let parts = match read_payloads(parts).await {
                 Ok(parts) => parts,
                 Err(error) => {
                     let outcome = Err(Refused { transient: false, reserved: false, error });
-                    return Delivery { rid, numbers, outcome };
+                    return Delivery { rid, numbers, sync, outcome };
                 }
             };
             let outcome = tokio::select! {
-                outcome = prepare(&context, Shipment { txn, rid, parts, absent_keys }, deadline) => outcome,
+                outcome = prepare(&context, Shipment { txn, rid, parts, absent_keys, sync }, deadline) => outcome,
                 chunk = needless(&context, rid, &chunks) => Err(Refused::needless(chunk)),
             };
-            Delivery { rid, numbers, outcome }
+            Delivery { rid, numbers, sync, outcome }
         });
     }
 
     /// Waits for one delivery and records its result.
     pub(super) async fn join_one(&mut self) {
         match self.under_way.join_next().await {
-            Some(Ok(Delivery { rid, numbers, outcome: Ok(()) })) => {
+            Some(Ok(Delivery { rid, numbers, sync, outcome: Ok(boot) })) => {
+                self.note_sync(rid, sync, boot, !numbers.is_empty());
                 for (chunk, number) in numbers {
                     if let Some(share) = self.shares.get_mut(&chunk) {
                         share.acks.entry(rid).or_default().insert(number);
@@ -218,6 +225,9 @@ impl Writer {
             }
             let before = missing.clone();
             for (rid, parts) in missing {
+                if parts.is_empty() {
+                    self.send(rid, Vec::new(), deadline);
+                }
                 // The rest follows in the next round.
                 for parts in self.deliveries(parts).into_iter().take(DELIVERIES_MAX) {
                     self.send(rid, parts, deadline);
@@ -275,13 +285,13 @@ impl Writer {
         image.catalog.data_node(rid.node).map_or_else(|| rid.to_string(), |node| node.name.clone())
     }
 
-    /// Returns the parts that the current replicas lack.
+    /// Returns the parts that the current replicas lack. A replica that only has to sync has an empty list.
     pub(super) fn missing(&self, members: Members) -> BTreeMap<Rid, Vec<(ChunkId, u32)>> {
         let mut missing: BTreeMap<Rid, Vec<(ChunkId, u32)>> = BTreeMap::new();
         for (id, share) in &self.shares {
             for rid in members.of(share) {
                 let mut lacks = share.lacking(rid).map(|number| (*id, number)).peekable();
-                if lacks.peek().is_some() {
+                if lacks.peek().is_some() || self.is_sync_due(share, rid) {
                     missing.entry(rid).or_default().extend(lacks);
                 }
             }

@@ -6,6 +6,7 @@
 
 mod attempts;
 mod lost_attempts;
+mod new_keys;
 mod row_wait;
 
 use std::{
@@ -26,6 +27,7 @@ use tokio::task::JoinSet;
 
 use super::{
     LoggedPart, Members, PartKind, Share, WriteMark, Writer, contended, erases::bound_by_predicate,
+    share::ReservedPlaces,
 };
 use crate::{refusal_backoff::WriteAssumption, row_places::has_keyless_rows};
 
@@ -42,7 +44,7 @@ const ONE_ROUND: Rounds = &[(Members::All, Duration::ZERO)];
 const TWO_ROUNDS: Rounds = &[(Members::First, Duration::ZERO), (Members::All, DECISION_PATIENCE)];
 
 impl Writer {
-    /// Adds tombstones and the rows that follow them, and waits until the tombstones are durable on every replica. Waits for
+    /// Adds tombstones and the rows that follow them, and waits until every replica has the tombstones. Waits for
     /// transactions that hold their places, and fails with 40001 if one has changed them since the tombstones' snapshot.
     pub async fn replace(
         &mut self,
@@ -127,7 +129,7 @@ impl Writer {
         Ok(mark)
     }
 
-    /// Sends tombstones to the replicas, round by round. A few rows travel with them, which saves a round of fsyncs.
+    /// Sends tombstones to the replicas, round by round. A few rows travel with them, which saves a round.
     async fn reserve_and_write(
         &mut self,
         table: &Arc<Table>,
@@ -178,7 +180,15 @@ impl Writer {
         for (chunk, tombstone) in tombstones {
             let part = tombstone.encode()?;
             self.keep_bytes(&part)?;
+            if tombstone.takes_rows() && tombstone.role != TombstoneRole::NoKeyChange {
+                self.references.known.forget_parent(table.id);
+            }
+            let lists_places = self.is_in_block() && table.hypertable().is_none();
             let share = self.share_for(table, chunk.clone());
+            match lists_places {
+                true => share.places.add(tombstone),
+                false => share.places = ReservedPlaces::Unknown,
+            }
             if share.keyed.is_none() {
                 let newer =
                     image.catalog.chunk(chunk.id).filter(|at| at.epoch >= share.chunk.epoch);

@@ -11,6 +11,7 @@
 //! - The steps of the rows and tombstones that are not void ascend, so each mark names a range of numbers.
 
 mod acks;
+mod reserved_places;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,6 +23,7 @@ use hypertide_proto::{
 };
 use hypertide_storage::{Tombstone, batch::Encoded};
 
+pub(super) use self::reserved_places::ReservedPlaces;
 use super::WriteMark;
 use crate::spool::SpoolPiece;
 
@@ -39,7 +41,7 @@ pub(super) struct Share {
     pub(super) keyed: Option<Epoch>,
     /// True if the chunk was open at the first tombstone, so that its seal waits for the transaction.
     delays_seal: bool,
-    /// Tombstones below this number are from earlier epochs.
+    /// Tombstones below this number are from earlier epochs, or from before the restart of a replica.
     renewed_below: u32,
     /// For some of them, the commit up to which a witness has found no conflict.
     pub(super) witnessed: BTreeMap<u32, Csn>,
@@ -47,10 +49,12 @@ pub(super) struct Share {
     pub(super) has_deleted: bool,
     /// Bounds of the times of the rows that the tombstones delete.
     pub(super) erased: Option<TimeRange>,
-    /// Parts that are durable on each disk.
+    /// Parts that each disk has acknowledged.
     pub(super) acks: BTreeMap<Rid, Acked>,
     /// True if the last part is an undo part, and replicas may hold what it undoes.
     pub(super) needs_release: bool,
+    /// The places that its tombstones have reserved, even if they are void by now.
+    pub(super) places: ReservedPlaces,
 }
 
 /// A part with the facts that an undo needs.
@@ -95,6 +99,7 @@ impl Share {
             erased: None,
             acks: BTreeMap::new(),
             needs_release: false,
+            places: ReservedPlaces::None,
         }
     }
 
@@ -170,7 +175,16 @@ impl Share {
         }
     }
 
-    /// Returns true if the chunk's replicas have changed while the transaction had reservations in it.
+    /// Forgets the acknowledgements of a disk that may have lost parts, so that it gets all of them again.
+    pub(super) fn forget_acks(&mut self, rid: Rid) {
+        let count = self.count();
+        if let Some(acked) = self.acks.get_mut(&rid) {
+            acked.retain(|number| !self.parts.contains_key(&number));
+            self.renewed_below = self.keyed.map_or(self.renewed_below, |_| count);
+        }
+    }
+
+    /// Returns true if a replica has changed or restarted while the transaction had reservations in the chunk.
     pub(super) const fn has_renewed(&self) -> bool {
         self.renewed_below > 0
     }

@@ -14,6 +14,7 @@ use std::{
 
 use futures::future::join_all;
 use hypertide_proto::{
+    deferred_sync::SyncRequest,
     ids::{ChunkId, Rid, TxnId},
     version::ClusterVersion,
     wire::storage::Part,
@@ -45,6 +46,19 @@ impl WriteMark {
     }
 }
 
+/// A mark, and the rows before it that are in no part yet. Their reservations precede it, so an undo keeps their shares.
+#[derive(Debug)]
+pub(super) struct BufferedMark {
+    pub(super) mark: WriteMark,
+    buffer: AppendBuffer,
+}
+
+impl BufferedMark {
+    pub(super) fn at(mark: WriteMark) -> Self {
+        Self { mark, buffer: AppendBuffer::default() }
+    }
+}
+
 /// A share that the commit leaves out, so that data nodes discard its parts: all are void, or the transaction has dropped the
 /// chunk.
 #[derive(Debug)]
@@ -60,6 +74,22 @@ impl Writer {
         self.keep_encoded(0).await?;
         self.step = self.step.next();
         Ok(self.step)
+    }
+
+    /// Like [`Writer::mark`], but rows whose keys are reserved stay in the buffer.
+    pub(super) async fn mark_with_buffer(&mut self) -> Result<BufferedMark, Error> {
+        if !self.is_buffering() || !self.buffer.has_only_reserved_rows() {
+            return self.mark().await.map(BufferedMark::at);
+        }
+        self.step = self.step.next();
+        Ok(BufferedMark { mark: self.step, buffer: self.buffer.clone() })
+    }
+
+    /// Like [`Writer::undo`]. Parts that were made of the buffered rows since are void, so these rows return to the buffer.
+    pub(super) fn undo_with_buffer(&mut self, to: &BufferedMark) {
+        self.undo(to.mark);
+        self.buffer = to.buffer.clone();
+        self.charge_parts();
     }
 
     /// Discards the writes since a mark, which stays valid. Their reservations end in the background.
@@ -87,6 +117,7 @@ impl Writer {
         let has_unanswered = !self.under_way.is_empty() || !self.refusals.is_empty();
         self.under_way = JoinSet::new();
         self.buffer = AppendBuffer::default();
+        self.references.known.clear();
         self.gathers.clear();
         self.encoding.clear();
         self.failed = None;
@@ -130,6 +161,7 @@ impl Writer {
         let aborting = self.abort_in_background();
         self.txn = self.context.catalog.begin();
         self.waiter.adopt(&self.txn);
+        self.forget_syncs();
         self.refresh();
         self.shares.values_mut().for_each(Share::renumber);
         self.parked.retain(|_, parked| {
@@ -199,9 +231,15 @@ async fn send_undo_parts(
     let context = &context;
     let send = |(rid, parts): (Rid, Vec<Part>)| async move {
         for _ in 0..RELEASE_ATTEMPTS {
-            let shipment = Shipment { txn, rid, parts: parts.clone(), absent_keys: Vec::new() };
+            let shipment = Shipment {
+                txn,
+                rid,
+                parts: parts.clone(),
+                absent_keys: Vec::new(),
+                sync: SyncRequest::Deferred,
+            };
             match prepare(context, shipment, deadline).await {
-                Ok(()) => return,
+                Ok(_) => return,
                 Err(refused) => tracing::debug!(%txn, error = %refused.error, "undo not delivered"),
             }
             tokio::time::sleep(RELEASE_TIMEOUT).await;

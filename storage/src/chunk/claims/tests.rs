@@ -4,6 +4,7 @@ mod model_parts;
 mod place_model;
 mod progress_model;
 mod reservation_model;
+mod sync_model;
 
 use hypertide_proto::ids::{AccessId, Boot};
 

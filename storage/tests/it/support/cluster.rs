@@ -303,5 +303,6 @@ pub fn prepare_request(seq: u64, parts: Vec<Part>) -> PrepareRequest {
         parts: parts.into_iter().map(wire_part).collect(),
         deadline_ms: 10_000,
         absent_keys: Vec::new(),
+        defers_sync: false,
     }
 }

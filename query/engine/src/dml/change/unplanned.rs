@@ -27,6 +27,7 @@ use crate::{
         compiled::{CompiledInsert, EvaluatedCells, ListedInsert},
         write_id::IdentifiedWrites,
     },
+    triggers::PlannedEvents,
 };
 
 /// An INSERT that needs no plan according to the local catalog.
@@ -80,7 +81,7 @@ impl<'a> UnplannedInsert<'a> {
         let snapshot = match only_appends(&self.compiled) {
             true if leaves_barrier => Snapshot::newest_of(Arc::clone(&self.image)),
             true => session.snapshot_for_append().await?,
-            false => Box::pin(session.fresh_snapshot()).await?,
+            false => Box::pin(session.snapshot_for_keys()).await?,
         };
         let Some(compiled) = self.compile_at(session, &snapshot.image).await else {
             return Ok(None);
@@ -102,20 +103,22 @@ impl<'a> UnplannedInsert<'a> {
         let mut writer = session.take_writer()?;
         writer.unconfirmed = leaves_barrier.then(|| Arc::clone(&self.image));
         writer.statement.may_postpone = identified.is_none() && is_whole_transaction(session);
+        let mut triggers = StatementTriggers::default();
         let changed = if only_appends(&compiled) {
             if cells.uses_sequences() {
                 Box::pin(cells.take_sequence_values(session, &snapshot.image)).await?;
             }
             put_compiled(session, &compiled, &rights, &mut writer, cells.into_rows()?).await?
         } else {
-            Box::pin(self.write_keyed(session, snapshot, &mut writer, &compiled, cells)).await?
+            Box::pin(self.write_through_sink(session, snapshot, &mut writer, cells, &mut triggers))
+                .await?
         };
         let mut result = PartResult { count: changed.count, returned: None };
         if let Some(query) = &compiled.returning {
             let rows = Box::pin(self.return_rows(session, query, &changed.rows)).await?;
             result.returned = Some((Arc::clone(&query.columns), rows));
         }
-        run_actions(session, &mut writer, StatementTriggers::default()).await?;
+        run_actions(session, &mut writer, triggers).await?;
         result.check_columns(self.prepared)?;
         writer.end_postponed(session.deadline()).await?;
         finish(session, self.prepared, writer, result, identified).await.map(Some)
@@ -135,22 +138,29 @@ impl<'a> UnplannedInsert<'a> {
         (only_appends(&compiled) == only_appends(&self.compiled)).then_some(compiled)
     }
 
-    /// Writes rows whose keys may conflict.
-    async fn write_keyed(
+    /// Writes rows whose keys may conflict, or that fire triggers.
+    async fn write_through_sink(
         &self,
-        session: &Session,
+        session: &mut Session,
         snapshot: Snapshot,
         writer: &mut Writer,
-        compiled: &CompiledInsert,
         mut cells: EvaluatedCells<'_>,
+        triggers: &mut StatementTriggers,
     ) -> Result<ChangedRows, Error> {
+        let compiled = cells.insert;
         let frame = session.frame_of(Snapshot { own: writer.written(), ..snapshot })?;
         let policy = insert::compiled_policy(compiled)?;
         cells.take_sequence_values(session, &frame.snapshot.image).await?;
         let change = TableChange::new(&frame, Arc::clone(&compiled.table), self.values);
+        let mut firing = None;
+        if compiled.fires_triggers {
+            let events = PlannedEvents::of_insert(compiled.conflict.as_ref());
+            firing =
+                Box::pin(triggers.begin(session, writer, &frame, &compiled.table, events)).await?;
+        }
         let mut sink =
             InsertSink::new(&change, writer, policy.as_ref(), compiled.returning.is_some());
-        sink.put(cells.into_rows()?, None).await?;
+        sink.put(cells.into_rows()?, firing.as_mut()).await?;
         Ok(sink.finish())
     }
 

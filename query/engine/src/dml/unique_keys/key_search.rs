@@ -70,7 +70,7 @@ pub(super) async fn existing(
 }
 
 /// Like [`scan_for_keys`], without a plan; `None` if that is not possible.
-async fn look_up_keys(
+pub(super) async fn look_up_keys(
     ctx: &QueryContext,
     keys: &TableKeys<'_>,
     rows: &RecordBatch,

@@ -8,7 +8,7 @@
 //!
 //! - A statement takes part if it is a transaction of its own, names the whole primary key of an ordinary table, and has
 //!   neither RETURNING, subqueries, nor a write id. The table must have no checks and no generated columns, and the
-//!   statement must concern no foreign key.
+//!   statement must concern no foreign key and fire no trigger.
 //! - The group's snapshot follows a read barrier that began after all its statements, and none is answered before the commit.
 //!   So the result is that of running them one after the other. Several may change the same row without a conflict.
 //! - A statement that was bound with older definitions than those of the snapshot is bound again.
@@ -65,6 +65,7 @@ use crate::{
         point_changes::{PointChange, PointOutcome, PointPlan, PointProgram},
         write_needs::WriteNeeds,
     },
+    triggers::PlannedEvents,
 };
 
 /// Attempts of a group before its statements run alone.
@@ -74,11 +75,11 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
-/// Returns true if changes of a table may commit in groups. [`compile`] excludes those that concern a foreign key.
+/// Returns true if changes of a table may commit in groups. [`compile`] excludes those that concern a foreign key or a trigger.
 pub(crate) fn takes_table(table: &Table) -> bool {
-    let WriteNeeds { routing, row_rules, triggers, unique_keys: _, foreign_keys: _ } =
+    let WriteNeeds { routing, row_rules, triggers: _, unique_keys: _, foreign_keys: _ } =
         WriteNeeds::of(table);
-    !routing && !row_rules && !triggers && table.columns.keys.iter().any(|key| key.primary)
+    !routing && !row_rules && table.columns.keys.iter().any(|key| key.primary)
 }
 
 /// Compiles a change for groups; `None` unless it has the form for that.
@@ -93,7 +94,11 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         Action::Delete(rows) if !table.is_referenced() => (rows, None),
         _ => return None,
     };
-    if !takes_table(table) || matching.counts_identical || change.returning.is_some() {
+    if !takes_table(table)
+        || matching.counts_identical
+        || change.returning.is_some()
+        || PlannedEvents::of(&change.action).may_fire(table)
+    {
         return None;
     }
     let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
@@ -170,8 +175,31 @@ pub(crate) async fn commit(frame: Frame, plan: PointPlan) -> PointOutcome {
     })
 }
 
+/// The effect of a statement on the row that it names.
+pub(crate) enum ChangedRow {
+    Unmatched,
+    Deleted,
+    Updated(RecordBatch),
+}
+
+/// Applies a statement to its row, in memory.
+pub(crate) fn change_row(
+    frame: &Frame,
+    plan: &PointPlan,
+    row: &RecordBatch,
+) -> Result<ChangedRow, Error> {
+    let PointPlan { table, values, program, .. } = plan;
+    let Some(matched) = program.query.run_here(row.clone(), &frame.execution(values))? else {
+        return Ok(ChangedRow::Unmatched);
+    };
+    let Some(assigned) = &program.assigned else { return Ok(ChangedRow::Deleted) };
+    let new = new_versions(table, &matched, assigned, frame.zone)?;
+    check_rows(table, &new)?;
+    Ok(ChangedRow::Updated(new))
+}
+
 /// Returns the positions of the primary key's columns in the order of the key.
-fn key_positions(table: &Table) -> Vec<usize> {
+pub(crate) fn key_positions(table: &Table) -> Vec<usize> {
     let primary = table.columns.keys.iter().find(|key| key.primary);
     primary.map(|key| table.columns.key_positions(key)).unwrap_or_default()
 }
@@ -310,21 +338,12 @@ impl GroupRows {
 
     /// Applies a statement and returns the number of rows that it changes. After an error, nothing has changed.
     fn apply(&mut self, change: &PointChange) -> Result<u64, Error> {
-        let PointPlan { table, key, values, program } = &change.plan;
-        let Some(row) = self.0.get_mut(key) else { return Ok(0) };
+        let Some(row) = self.0.get_mut(&change.plan.key) else { return Ok(0) };
         let Some(current) = &row.current else { return Ok(0) };
-        let Some(matched) =
-            program.query.run_here(current.clone(), &change.frame.execution(values))?
-        else {
-            return Ok(0);
-        };
-        row.current = match &program.assigned {
-            None => None,
-            Some(assigned) => {
-                let new = new_versions(table, &matched, assigned, change.frame.zone)?;
-                check_rows(table, &new)?;
-                Some(new)
-            }
+        row.current = match change_row(&change.frame, &change.plan, current)? {
+            ChangedRow::Unmatched => return Ok(0),
+            ChangedRow::Deleted => None,
+            ChangedRow::Updated(new) => Some(new),
         };
         row.is_changed = true;
         Ok(1)

@@ -36,7 +36,7 @@ const CLOCK_WORDS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
 
 /// The values of a statement's cells. Computing them has had no effect: those of sequences are still missing.
 pub(crate) struct EvaluatedCells<'a> {
-    insert: &'a CompiledInsert,
+    pub(crate) insert: &'a CompiledInsert,
     listed: &'a ListedInsert,
     /// The values of each group, column after column. An omitted column has one group.
     groups: Vec<GroupValues<'a>>,

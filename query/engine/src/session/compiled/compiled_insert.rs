@@ -40,6 +40,8 @@ pub(crate) struct CompiledInsert {
     /// The table, with all constraints that new rows must satisfy.
     pub(crate) table: Arc<Table>,
     pub(crate) conflict: Option<Conflict>,
+    /// True if AFTER triggers may fire. A statement with others is planned.
+    pub(crate) fires_triggers: bool,
     /// The query of DO UPDATE.
     pub(crate) update: Option<Arc<CompiledQuery>>,
     pub(crate) returning: Option<CompiledQuery>,
@@ -123,9 +125,14 @@ impl CompiledInsert {
         let table =
             find_named(&frame.snapshot.image, Some(&table.schema), &table.name, &frame.path);
         let table = for_writers(table?);
-        if table.triggers.iter().any(|one| {
-            conflict.is_some() || one.rule.clauses.events.contains(&TriggerEvent::Insert)
-        }) {
+        let is_upsert = conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
+        let mut triggers = table.triggers.iter().map(|one| &one.rule).filter(|rule| {
+            rule.clauses.events.contains(&TriggerEvent::Insert)
+                || (is_upsert && rule.clauses.events.contains(&TriggerEvent::Update))
+        });
+        let fires_triggers = triggers.clone().next().is_some();
+        // These could observe that the cells of all rows are computed at once.
+        if triggers.any(|rule| rule.clauses.is_before || rule.condition.is_some()) {
             return Ok(None);
         }
         let style = frame.text_style();
@@ -145,6 +152,7 @@ impl CompiledInsert {
             schema: table.columns.to_arrow(),
             table,
             conflict,
+            fires_triggers,
             update: update.map(Arc::new),
             returning,
             rules: Vec::new(),

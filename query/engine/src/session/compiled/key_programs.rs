@@ -27,7 +27,7 @@ pub(crate) struct KeyPrograms {
     pub(crate) use_catalog: bool,
 }
 
-/// The lookups of a table's rows by each of its unique keys.
+/// The lookups of a table's rows by unique keys.
 #[derive(Debug)]
 pub(crate) struct KeyLookups {
     /// The definition that they belong to.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::{common::ScalarValue, datasource::MemTable};
-use hypertide_meta::catalog::{Table, TableLink};
+use futures::FutureExt as _;
+use hypertide_meta::catalog::{ColumnPair, Table, TableLink};
+use hypertide_planner::table_lookup::TableLookup;
 use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -16,7 +18,7 @@ use hypertide_write::references::{ChangedSide, DigestSet, KeyValues};
 use sqlparser::ast::Statement as Ast;
 
 use super::violation::violation;
-use crate::session::{Frame, plan_query};
+use crate::session::{Frame, compiled::KeyLookups, plan_query};
 
 /// Number of keys up to which a condition lists their values, so that scans skip chunks and blocks.
 const LISTED_KEYS_MAX: usize = 256;
@@ -151,12 +153,48 @@ impl<'a> KeyStatement<'a> {
     }
 }
 
-/// Returns those of the keys that the parent has, or all of its keys.
+/// Returns the key columns of at least the parent's rows with these keys; `None` if that needs a query.
+async fn look_up_parents(
+    frame: &Frame,
+    link: TableLink<'_>,
+    keys: &KeyValues<'_>,
+) -> Option<RecordBatch> {
+    let columns = link.parent_columns();
+    let is_direct = |(column, pair): (&&Column, &ColumnPair)| {
+        [PgType::of_column(column.column_type).oid, PgType::INT8.oid].contains(&pair.common_type)
+    };
+    if link.parent.hypertable().is_some()
+        || !frame.ctx.statement().caches_plans
+        || !columns.iter().zip(&link.key.columns).all(is_direct)
+    {
+        return None;
+    }
+    let cache = &frame.engine.compiled.parent_lookups;
+    let name = (link.parent.id, link.key.columns.iter().map(|pair| pair.parent.clone()).collect());
+    let lookups =
+        cache.get(&name).filter(|known| known.table == *link.parent).unwrap_or_else(|| {
+            let by_key = vec![TableLookup::of_columns(link.parent, &columns, &frame.ctx)];
+            let lookups = Arc::new(KeyLookups { table: link.parent.clone(), by_key });
+            cache.insert(name, Arc::clone(&lookups));
+            lookups
+        });
+    let types = link.key.columns.iter().map(|pair| PgType::of(pair.common_type));
+    let values: Vec<_> = keys.columns().iter().cloned().zip(types).collect();
+    lookups.by_key.first()?.as_ref()?.find_listed(&values, &frame.ctx.without_block_reads()).await
+}
+
+/// Returns at least those of the keys that the parent has, or all of its keys.
 pub(super) async fn find_parent_keys(
     frame: &Frame,
     link: TableLink<'_>,
     keys: Option<&KeyValues<'_>>,
 ) -> Result<DigestSet, Error> {
+    if let Some(keys) = keys
+        && let Some(found) = look_up_parents(frame, link, keys).boxed().await
+    {
+        let found = KeyValues::of_rows(link.key, ChangedSide::Parent, link.parent, &found)?;
+        return Ok(found.digests()?.into_iter().collect());
+    }
     let mut query = KeyStatement::on(link, ChangedSide::Parent);
     let condition = match keys {
         Some(keys) => query.has_key(keys)?,

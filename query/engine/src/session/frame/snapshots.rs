@@ -41,13 +41,25 @@ impl Session {
         self.snapshot_with_own_rows(image).await
     }
 
+    /// Like [`Self::fresh_snapshot`], but may leave buffered rows with keys unsent. The statement must read nothing at this
+    /// snapshot before it has sent them.
+    pub(crate) async fn snapshot_for_keys(&mut self) -> Result<Snapshot, Error> {
+        self.current.is_query = false;
+        let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
+        match self.block.writer().is_none_or(|writer| writer.lacks_only_reserved_rows(&image)) {
+            true => Ok(self.snapshot_of(image)),
+            false => self.snapshot_with_own_rows(image).await,
+        }
+    }
+
     /// Returns the snapshot of `image`, or a later one after the rows of the open transaction have followed their chunks.
     async fn snapshot_with_own_rows(&mut self, mut image: Arc<Image>) -> Result<Snapshot, Error> {
-        if let Some(writer) = self.block.writer_mut()
-            && !writer.is_readable_in(&image)
-        {
-            let deadline = Instant::now() + self.engine.config.commit_deadline;
-            image = Box::pin(writer.follow_chunks(deadline)).await?;
+        if let Some(writer) = self.block.writer_mut() {
+            writer.has_read = true;
+            if !writer.is_readable_in(&image) {
+                let deadline = Instant::now() + self.engine.config.commit_deadline;
+                image = Box::pin(writer.follow_chunks(deadline)).await?;
+            }
         }
         Ok(self.snapshot_of(image))
     }

@@ -55,14 +55,17 @@ impl ReplicaReports {
         found
     }
 
-    /// Returns the size of all replicas of these chunks; `None` if a report is missing.
-    pub(super) fn complete_bytes(&self, chunks: &[&Chunk]) -> Option<u64> {
+    /// Sums a size over all replicas of these chunks; `None` if a report is missing.
+    pub(super) fn sum_replicas(
+        &self,
+        chunks: &[&Chunk],
+        bytes: impl Fn(&ChunkReport) -> u64,
+    ) -> Option<u64> {
         let replicas = chunks.iter().flat_map(|chunk| chunk.members().map(|rid| (chunk.id, rid)));
         // A data node learns of a chunk with its first rows.
         replicas
             .map(|key| {
-                (!self.silent.contains(&key.1))
-                    .then(|| self.reports.get(&key).map_or(0, stored_bytes))
+                (!self.silent.contains(&key.1)).then(|| self.reports.get(&key).map_or(0, &bytes))
             })
             .sum()
     }

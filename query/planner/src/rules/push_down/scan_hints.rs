@@ -38,11 +38,11 @@ pub(super) fn ordered(
     let rows = scan_below(plan, false).map(|_| fetch);
     let order =
         ScanOrder { column: column.name.clone(), descending: first.options.descending, rows };
-    let numeric = gives_order(column.column_type);
     let column = column.clone();
     with_scan(plan, &|spec| {
         // Nulls must sort last or not exist, since the scan reads rows with values first.
-        let fits = numeric && (spec.never_null(&column) || !first.options.nulls_first);
+        let fits = gives_order(column.column_type, spec.index_on(&column.name).is_some())
+            && (spec.never_null(&column) || !first.options.nulls_first);
         ScanSpec { order: fits.then(|| order.clone()), ..spec.clone() }
     })
 }
@@ -263,11 +263,14 @@ pub(crate) fn with_scan(
     }
 }
 
-/// Returns true if the store can read a column of this type in sorted order.
-pub(crate) fn gives_order(column_type: ColumnType) -> bool {
-    use ColumnType::{BigInt, Date, Integer, Numeric, SmallInt, Timestamp, TimestampTz};
-    matches!(
-        column_type.without_precision(),
-        SmallInt | Integer | BigInt | Numeric { .. } | Timestamp | TimestampTz | Date
-    )
+/// Returns true if the store can find the first rows by a column of this type. Texts need an index.
+pub(crate) fn gives_order(column_type: ColumnType, is_indexed: bool) -> bool {
+    use ColumnType::{
+        BigInt, Date, Integer, Numeric, SmallInt, Text, Timestamp, TimestampTz, Uuid, Varchar,
+    };
+    match column_type.without_precision() {
+        SmallInt | Integer | BigInt | Numeric { .. } | Timestamp | TimestampTz | Date => true,
+        Text | Varchar(_) | Uuid => is_indexed,
+        _ => false,
+    }
 }

@@ -60,10 +60,10 @@ pub(crate) fn tables(
             relid: oid::of_table(table),
             schemaname: table.schema.clone(),
             relname: table.name.clone(),
-            seq_scan: signed(counts.scans),
-            seq_tup_read: signed(counts.rows_read),
-            idx_scan: index_counter(image, table),
-            idx_tup_fetch: index_counter(image, table),
+            seq_scan: signed(counts.sequential_scans()),
+            seq_tup_read: signed(counts.sequential_rows()),
+            idx_scan: index_counter(image, table, counts.indexed.scans),
+            idx_tup_fetch: index_counter(image, table, counts.indexed.rows),
             n_tup_ins: signed(counts.inserted),
             n_tup_upd: signed(counts.updated),
             n_tup_del: signed(counts.deleted),
@@ -108,15 +108,15 @@ pub(crate) fn table_blocks(
         relname: table.name.clone(),
         heap_blks_read: signed(survey.statistics.of_table(table.id).blocks_read),
         heap_blks_hit: signed(survey.statistics.of_table(table.id).blocks_cached),
-        idx_blks_read: index_counter(image, table),
-        idx_blks_hit: index_counter(image, table),
+        idx_blks_read: index_counter(image, table, 0),
+        idx_blks_hit: index_counter(image, table, 0),
     });
     rows.collect()
 }
 
-/// Returns the sum of a counter over the indexes of a table: 0, or NULL if there are none.
-fn index_counter(image: &Image, table: &Table) -> Option<i64> {
-    RelationIndex::all_of(&image.catalog, Relation::Table(table)).next().map(|_| 0)
+/// Returns a counter of all indexes of a table, or NULL if there are none.
+fn index_counter(image: &Image, table: &Table, count: u64) -> Option<i64> {
+    RelationIndex::all_of(&image.catalog, Relation::Table(table)).next().map(|_| signed(count))
 }
 
 typed_row! {
@@ -127,19 +127,28 @@ typed_row! {
         schemaname: Name,
         relname: Name,
         indexrelname: Name,
-        idx_scan: Int8 = 0,
-        idx_tup_read: Int8 = 0,
-        idx_tup_fetch: Int8 = 0,
+        idx_scan: Int8,
+        idx_tup_read: Int8,
+        idx_tup_fetch: Int8,
     }
 }
 
-pub(crate) fn indexes(image: &Image) -> Vec<IndexStatisticsRow> {
-    let rows = RelationIndex::all(&image.catalog).map(|index| IndexStatisticsRow {
-        relid: oid::of_relation(index.relation.id()),
-        indexrelid: oid::of_index(&index),
-        schemaname: index.relation.schema().into(),
-        relname: index.relation.name().into(),
-        indexrelname: index.name().into(),
+pub(crate) fn indexes(
+    context: &SystemTableContext<'_>,
+    survey: &SessionSurvey,
+) -> Vec<IndexStatisticsRow> {
+    let rows = RelationIndex::all(&context.snapshot.image.catalog).map(|index| {
+        let counts = survey.statistics.of_index(index.relation.id(), index.name());
+        IndexStatisticsRow {
+            relid: oid::of_relation(index.relation.id()),
+            indexrelid: oid::of_index(&index),
+            schemaname: index.relation.schema().into(),
+            relname: index.relation.name().into(),
+            indexrelname: index.name().into(),
+            idx_scan: signed(counts.scans),
+            idx_tup_read: signed(counts.rows),
+            idx_tup_fetch: signed(counts.rows),
+        }
     });
     rows.collect()
 }

@@ -10,7 +10,7 @@ use hypertide_sql::ErrorCause;
 
 use crate::{
     deliver::contended,
-    writer::{WriteMark, Writer},
+    writer::{WriteMark, Writer, undo::BufferedMark},
 };
 
 /// Maximum number of repetitions after row conflicts. Each keeps the places that it has won, so few are needed.
@@ -26,7 +26,7 @@ const PAUSE_DOUBLINGS_MAX: u32 = 4;
 /// The attempts of one piece of work.
 #[derive(Debug)]
 pub struct WriteAttempts {
-    mark: WriteMark,
+    start: BufferedMark,
     /// Keeps a rewrite from joining the parts on both sides of the mark.
     _pin: Option<Arc<WriteMark>>,
     row_retries: u32,
@@ -35,8 +35,8 @@ pub struct WriteAttempts {
 
 impl WriteAttempts {
     /// Creates the attempts of the work that follows a mark.
-    pub const fn since(mark: WriteMark) -> Self {
-        Self { mark, _pin: None, row_retries: 0, other_retries: 0 }
+    pub fn since(mark: WriteMark) -> Self {
+        Self { start: BufferedMark::at(mark), _pin: None, row_retries: 0, other_retries: 0 }
     }
 
     /// Undoes a failed attempt if another one may succeed at a new snapshot; otherwise returns the error. There is no writer if
@@ -66,8 +66,8 @@ impl WriteAttempts {
         if let Some(writer) = writer {
             has_turn = has_lost_rows && writer.has_undo_parts();
             writer.claim_won_places().await;
-            writer.undo(self.mark);
-            writer.references.forget_since(self.mark);
+            writer.undo_with_buffer(&self.start);
+            writer.references.forget_since(self.start.mark);
             if !has_lost_rows {
                 Box::pin(writer.leave_sealed_chunks()).await?;
             }
@@ -85,8 +85,13 @@ impl Writer {
     /// Begins work that may run again.
     pub async fn begin_attempts(&mut self) -> Result<WriteAttempts, Error> {
         self.statement.places.won.clear();
-        let mark = self.mark().await?;
-        Ok(WriteAttempts { _pin: Some(self.pin_parts(mark)), ..WriteAttempts::since(mark) })
+        let start = self.mark_with_buffer().await?;
+        Ok(WriteAttempts {
+            _pin: Some(self.pin_parts(start.mark)),
+            start,
+            row_retries: 0,
+            other_retries: 0,
+        })
     }
 
     /// Returns the error for rows that have changed since the snapshot. In READ COMMITTED, the statement then runs again.

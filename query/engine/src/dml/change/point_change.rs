@@ -1,7 +1,5 @@
-//! Runs an UPDATE or DELETE as part of a [group commit](group_commit), if it has the form for that.
-//!
-//! The statement is bound with the local catalog and takes no read barrier: its group takes one for all, and returns the
-//! statement if that catalog was too old.
+//! Runs an UPDATE or DELETE of one row by its primary key in memory: as part of a [group commit](group_commit), or in the buffer of
+//! its transaction block.
 
 use std::time::Duration;
 
@@ -15,7 +13,7 @@ use tokio::sync::watch;
 use super::{check_rights, part_programs::compile_parts, table_of};
 use crate::{
     Prepared, Session,
-    dml::update_delete::group_commit,
+    dml::update_delete::group_commit::{self, ChangedRow},
     session::{
         Frame,
         point_changes::{PointOutcome, PointPlan},
@@ -30,7 +28,10 @@ const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Returns the number of changed rows; `None` if the statement had no effect and must run by itself. The caller keeps
 /// `alone` until then.
-pub(super) async fn run(
+///
+/// The statement is bound with the local catalog and takes no read barrier: its group takes one for all, and returns the
+/// statement if that catalog was too old.
+pub(super) async fn run_in_group(
     session: &mut Session,
     ast: &Ast,
     prepared: &Prepared,
@@ -69,6 +70,30 @@ pub(super) async fn run(
         }
     }
     Ok(None)
+}
+
+/// Updates a row that the block has inserted and not yet sent, without a message. Returns the number of changed rows; `None` if the
+/// statement had no effect and must run as usual, which also reports its errors.
+pub(super) async fn update_buffered(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+) -> Result<Option<u64>, Error> {
+    let snapshot = session.snapshot_for_keys().await?;
+    let frame = session.frame_of(snapshot)?;
+    let Some(plan) = plan(session, &frame, ast, prepared, values).await else { return Ok(None) };
+    let Some(writer) = session.block.writer() else { return Ok(None) };
+    let key: Vec<_> =
+        group_commit::key_positions(&plan.table).into_iter().zip(plan.key.clone()).collect();
+    let Ok(Some(old)) = writer.find_buffered(&plan.table, &key) else { return Ok(None) };
+    let Ok(ChangedRow::Updated(new)) = group_commit::change_row(&frame, &plan, &old.row) else {
+        return Ok(None);
+    };
+    let mut writer = session.take_writer()?;
+    let is_replaced = writer.replace_buffered(&old, &new)?;
+    session.end_write(writer, 1, None).await?;
+    Ok(is_replaced.then_some(1))
 }
 
 /// Returns the program of a statement with its row.

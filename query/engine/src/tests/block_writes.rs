@@ -1,0 +1,194 @@
+//! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::cluster::Cluster;
+use crate::Session;
+
+const SCHEMA: [&str; 5] = [
+    "CREATE TABLE parent (id int PRIMARY KEY, name text NOT NULL, upper text, amount numeric, UNIQUE (name))",
+    "CREATE TABLE child (id bigint PRIMARY KEY, parent int REFERENCES parent, sibling int REFERENCES child ON DELETE CASCADE)",
+    "CREATE TABLE log (id int)",
+    "CREATE FUNCTION capitalize() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+     UPDATE parent SET upper = upper(name) WHERE id = NEW.id; RETURN NULL; END $$",
+    "CREATE TRIGGER capitalize AFTER INSERT OR UPDATE OF name ON parent FOR EACH ROW EXECUTE FUNCTION capitalize()",
+];
+
+fn must(cluster: &Cluster, session: &mut Session, sql: &str) -> String {
+    let output = cluster.run(session, sql);
+    assert!(!output.contains("ERROR"), "{sql}: {output}");
+    output
+}
+
+fn start(data_nodes: usize) -> (Cluster, Session) {
+    let cluster = Cluster::start(data_nodes);
+    let mut session = cluster.session();
+    SCHEMA.iter().for_each(|sql| _ = must(&cluster, &mut session, sql));
+    (cluster, session)
+}
+
+#[test]
+fn each_insert_sends_only_its_reservation() {
+    let (cluster, mut session) = start(2);
+    must(&cluster, &mut session, "BEGIN");
+    for id in 0..100 {
+        must(
+            &cluster,
+            &mut session,
+            &format!("INSERT INTO parent VALUES ({id}, 'n{id}', NULL, 1.50)"),
+        );
+        must(&cluster, &mut session, &format!("INSERT INTO child VALUES ({id}, {id}, {})", id / 2));
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().shares, [(100, 0), (100, 0)]);
+    must(&cluster, &mut session, "UPDATE parent SET amount = amount * 2 WHERE id = 7");
+    must(&cluster, &mut session, "COMMIT");
+    let sums = "SELECT count(*), sum(amount) FROM parent JOIN child ON parent = parent.id WHERE upper = 'N' || child.id";
+    assert_eq!(must(&cluster, &mut session, sums), "count|sum\n100|151.50\nSELECT 1\n");
+}
+
+#[test]
+fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
+    let (cluster, mut first) = start(2);
+    let mut second = cluster.session();
+    must(&cluster, &mut first, "INSERT INTO parent VALUES (1, 'a', NULL, 0)");
+    for sql in ["BEGIN", "UPDATE parent SET amount = amount + 1 WHERE id = 1"] {
+        must(&cluster, &mut second, sql);
+    }
+    for sql in ["BEGIN", "INSERT INTO child VALUES (1)", "INSERT INTO child VALUES (2)"] {
+        must(&cluster, &mut first, sql);
+    }
+    let mut third = cluster.session();
+    must(&cluster, &mut third, "SET lock_timeout = 50");
+    assert!(cluster.run(&mut third, "INSERT INTO child VALUES (2)").contains("55P03"));
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| {
+            must(&cluster, &mut first, "UPDATE parent SET amount = amount + 1 WHERE id = 1")
+        });
+        while !waiting.is_finished()
+            && must(&cluster, &mut third, "SELECT 1 FROM pg_locks WHERE NOT granted")
+                .ends_with("SELECT 0\n")
+        {}
+        must(&cluster, &mut second, "COMMIT");
+    });
+    must(&cluster, &mut first, "COMMIT");
+    let figures = "SELECT amount, (SELECT count(*) FROM child) FROM parent";
+    assert_eq!(must(&cluster, &mut third, figures), "amount|count\n2|2\nSELECT 1\n");
+}
+
+fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
+    let [id, other, third] = [0; 3].map(|_| below(14));
+    match below(20) {
+        0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
+        4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
+        5 => format!(
+            "INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT (id) DO UPDATE SET amount = {other}"
+        ),
+        6..9 => format!("INSERT INTO child VALUES ({id}, {other}, NULL)"),
+        9 => format!("INSERT INTO child VALUES ({id}, NULL, {other}), ({other}, NULL, {third})"),
+        10 | 11 => format!("UPDATE parent SET amount = 10 / ({other} - amount) WHERE id = {id}"),
+        12 => format!("UPDATE parent SET name = 'n{other}' WHERE id = {id}"),
+        13 => format!("UPDATE parent SET id = {other} WHERE id = {id}"),
+        14 | 15 => format!("DELETE FROM parent WHERE id = {id}"),
+        16 | 17 => format!("DELETE FROM child WHERE id IN ({id}, {other}, {third})"),
+        18 => format!("INSERT INTO log VALUES ({id})"),
+        _ => "SELECT * FROM parent ORDER BY id".to_owned(),
+    }
+}
+
+/// The statements of a block must give what they give as transactions of their own, which buffer and remember nothing.
+#[test]
+fn random_blocks_give_the_answers_of_single_statements() {
+    let (blocks, mut in_block) = start(2);
+    let (singles, mut alone) = start(1);
+    let mut draws = 0_u64;
+    let mut below = |end| {
+        draws += 1;
+        xxh3_64_with_seed(&draws.to_le_bytes(), 2) % end
+    };
+    must(&blocks, &mut in_block, "BEGIN");
+    for step in 1..=400 {
+        let sql = random_statement(&mut below);
+        let expected = singles.run(&mut alone, &sql);
+        assert!(!expected.contains("XX000"), "{sql}: {expected}");
+        // A savepoint empties the buffer, so a statement that succeeds gets none.
+        let fails = expected.contains("ERROR");
+        if fails && below(2) == 0 {
+            continue;
+        } else if fails {
+            must(&blocks, &mut in_block, "SAVEPOINT s");
+        }
+        assert_eq!(blocks.run(&mut in_block, &sql), expected, "step {step}: {sql}");
+        if fails {
+            must(&blocks, &mut in_block, "ROLLBACK TO s");
+        }
+        if below(25) == 0 {
+            ["COMMIT", "BEGIN"].iter().for_each(|sql| _ = must(&blocks, &mut in_block, sql));
+        }
+    }
+    must(&blocks, &mut in_block, "COMMIT");
+    for sql in ["parent", "child", "log"].map(|table| format!("SELECT * FROM {table} ORDER BY id"))
+    {
+        assert_eq!(must(&blocks, &mut in_block, &sql), must(&singles, &mut alone, &sql));
+    }
+}
+
+#[test]
+fn a_key_that_the_block_has_removed_is_no_parent() {
+    let (cluster, mut session) = start(1);
+    for removal in [
+        "DELETE FROM parent",
+        "UPDATE parent SET id = 2",
+        "ROLLBACK TO s",
+        "TRUNCATE parent CASCADE",
+    ] {
+        for sql in [
+            "BEGIN",
+            "INSERT INTO log VALUES (1)",
+            "SAVEPOINT s",
+            "INSERT INTO parent VALUES (1, 'a')",
+            removal,
+        ] {
+            must(&cluster, &mut session, sql);
+        }
+        assert!(
+            cluster.run(&mut session, "INSERT INTO child VALUES (1, 1)").contains("23503"),
+            "{removal}"
+        );
+        must(&cluster, &mut session, "ROLLBACK");
+    }
+}
+
+#[test]
+fn a_block_sends_its_parts_again_to_a_replica_that_has_lost_them() {
+    let cluster = Cluster::start(0);
+    let mut node = cluster.start_lazy_node();
+    let [mut session, mut other] = [0; 2].map(|_| cluster.session());
+    for sql in [
+        "CREATE TABLE t (id int PRIMARY KEY, n int)",
+        "INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for (id, rival, next, answer) in [
+        (1, "SELECT 1", "COMMIT", "COMMIT"),
+        (2, "SELECT pg_sleep(0.1)", "SELECT n FROM t WHERE id = 2", "n\n1\nSELECT 1"),
+        // The reservation is lost, too.
+        (3, "UPDATE t SET n = n + 10 WHERE id = 3", "COMMIT", "ERROR 40001"),
+    ] {
+        for sql in [
+            "BEGIN",
+            &format!("UPDATE t SET n = n + 1 WHERE id = {id}"),
+            &format!("INSERT INTO t VALUES (-{id}, 0)"),
+        ] {
+            must(&cluster, &mut session, sql);
+        }
+        node = cluster.cut_power(node);
+        must(&cluster, &mut other, rival);
+        let output = cluster.run(&mut session, next);
+        assert!(output.starts_with(answer), "{id}: {output}");
+        cluster.run(&mut session, "COMMIT");
+    }
+    let _node = cluster.cut_power(node);
+    let rows = must(&cluster, &mut other, "SELECT * FROM t ORDER BY id");
+    assert_eq!(rows, "id|n\n-2|0\n-1|0\n1|1\n2|1\n3|10\nSELECT 5\n");
+}

@@ -1,0 +1,63 @@
+"""Compares the rate and the memory of a new table with those after a million updates, or after a million jobs of a queue."""
+
+import argparse
+import os
+from contextlib import ExitStack
+from typing import NamedTuple
+
+import page
+import servers
+from pgbench import PgbenchScript
+from soak import resident_mib
+
+# Rows that each statement changes while the table ages. Single rows would take an hour.
+BATCH_ROWS = 50
+TAKE_JOBS = "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT {count} FOR UPDATE SKIP LOCKED)"
+TAKE_JOB = "DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)"
+
+
+class AgeingLoad(NamedTuple):
+    """A script that changes one of 1,000 rows, and statements that change a batch, which begins at the row `{first}`."""
+
+    script: PgbenchScript
+    batch: list[str]
+
+
+LOADS = {
+    "updates": AgeingLoad(
+        PgbenchScript("\\set id random(1, 1000)\nUPDATE t SET n = n + 1 WHERE id = :id", 8, "simple"),
+        [f"UPDATE t SET n = n + 1 WHERE id >= {{first}} AND id < {{first}} + {BATCH_ROWS}"]),
+    "queue": AgeingLoad(
+        PgbenchScript(f"INSERT INTO t (n) VALUES (0);\n{TAKE_JOB}", 4, "simple"),
+        [f"INSERT INTO t (n) SELECT 0 FROM generate_series(1, {BATCH_ROWS})", TAKE_JOBS.format(count=BATCH_ROWS)]),
+}
+
+
+def measure(server: servers.RunningServer, load: AgeingLoad, seconds: int) -> tuple[float, int]:
+    """Returns the rate of a load, and then the resident memory of the largest node in MiB."""
+    rate = load.script.run(server, seconds).rate
+    server.expect("SELECT count(*) FROM t", (1000,))
+    return rate, max(map(resident_mib, servers.read_endpoints(server.directory, "pid").values()))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="scripts/bench.sh ageing", description=__doc__)
+    parser.add_argument("--only", nargs="+", choices=LOADS, metavar="LOAD", help="run these: %(choices)s")
+    parser.add_argument("--seconds", type=page.positive, default=60, help="length of each measurement (default: %(default)s)")
+    parser.add_argument("--changes", type=page.positive, default=1_000_000, help="updates or jobs in between (default: %(default)s)")
+    options = parser.parse_args()
+    servers.clean_up_on_sigterm()
+    print(page.format_table(["Load", "New, each second", "Aged", "Ratio", "New, MiB", "Aged"], [], text_columns=1), end="")
+    for name in options.only or LOADS:
+        with ExitStack() as cleanup:
+            server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup)
+            server.execute("CREATE TABLE t (id bigserial PRIMARY KEY, n int)", "INSERT INTO t (n) SELECT 0 FROM generate_series(1, 1000)")
+            new, new_mib = measure(server, LOADS[name], options.seconds)
+            for done in range(0, options.changes, BATCH_ROWS):
+                server.execute(*(statement.format(first=1 + done % 1000) for statement in LOADS[name].batch))
+            aged, aged_mib = measure(server, LOADS[name], options.seconds)
+        print(f"| {name} | {new:,.0f} | {aged:,.0f} | {aged / new:.2f} | {new_mib} | {aged_mib} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
