@@ -153,7 +153,7 @@ pub struct Writer {
     encoding: VecDeque<(Place, Encoding)>,
     under_way: JoinSet<Delivery>,
     syncs: replicate::DeferredSyncs,
-    /// True if a statement has read since the last INSERT in one round.
+    /// True if a query has run since the last INSERT in one round.
     pub has_read: bool,
     failed: Option<Error>,
     /// The latest reason why each disk did not store parts.
@@ -423,8 +423,10 @@ impl Writer {
     fn refresh(&mut self) {
         let image = self.context.catalog.image();
         for (id, share) in &mut self.shares {
-            if let Some(chunk) =
-                image.catalog.chunk(*id).filter(|chunk| chunk.epoch >= share.chunk.epoch)
+            if let Some(chunk) = image
+                .catalog
+                .chunk(*id)
+                .filter(|chunk| chunk.epoch >= share.chunk.epoch && **chunk != share.chunk)
             {
                 share.chunk = chunk.clone();
             }

@@ -49,9 +49,8 @@ pub(super) async fn existing(
     rows: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
     let table = keys.table;
-    let schema = table.columns.to_arrow();
     if rows.num_rows() == 0 {
-        return Ok(RecordBatch::new_empty(schema));
+        return Ok(RecordBatch::new_empty(rows.schema()));
     }
     let image = writer.flush_for_reading(frame.deadline).await?;
     if let Some(lookups) = ReplicaLookups::plan(frame, table, &image, writer.written(), rows)?
@@ -95,7 +94,7 @@ pub(super) async fn look_up_keys(
             kept.push(wanted.select_by(keys, &plain(table, batch)?, |first| first == number)?);
         }
     }
-    Ok(Some(concat_batches(&table.columns.to_arrow(), &kept)?))
+    Ok(Some(concat_batches(rows.schema_ref(), &kept)?))
 }
 
 /// Warns if the running statement has already inserted, changed or deleted a row with the key of one of these. PostgreSQL runs the

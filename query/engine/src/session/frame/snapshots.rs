@@ -55,7 +55,7 @@ impl Session {
     /// Returns the snapshot of `image`, or a later one after the rows of the open transaction have followed their chunks.
     async fn snapshot_with_own_rows(&mut self, mut image: Arc<Image>) -> Result<Snapshot, Error> {
         if let Some(writer) = self.block.writer_mut() {
-            writer.has_read = true;
+            writer.has_read |= self.current.is_query;
             if !writer.is_readable_in(&image) {
                 let deadline = Instant::now() + self.engine.config.commit_deadline;
                 image = Box::pin(writer.follow_chunks(deadline)).await?;

@@ -41,7 +41,7 @@ pub(super) fn ordered(
     let column = column.clone();
     with_scan(plan, &|spec| {
         // Nulls must sort last or not exist, since the scan reads rows with values first.
-        let fits = gives_order(column.column_type, spec.index_on(&column.name).is_some())
+        let fits = gives_order(column.column_type, spec.time.is_none())
             && (spec.never_null(&column) || !first.options.nulls_first);
         ScanSpec { order: fits.then(|| order.clone()), ..spec.clone() }
     })
@@ -263,14 +263,15 @@ pub(crate) fn with_scan(
     }
 }
 
-/// Returns true if the store can find the first rows by a column of this type. Texts need an index.
-pub(crate) fn gives_order(column_type: ColumnType, is_indexed: bool) -> bool {
+/// Returns true if the store can find the first rows by a column of this type. Texts gain only by an index, of which a cached
+/// plan knows nothing.
+pub(crate) fn gives_order(column_type: ColumnType, may_have_index: bool) -> bool {
     use ColumnType::{
         BigInt, Date, Integer, Numeric, SmallInt, Text, Timestamp, TimestampTz, Uuid, Varchar,
     };
     match column_type.without_precision() {
         SmallInt | Integer | BigInt | Numeric { .. } | Timestamp | TimestampTz | Date => true,
-        Text | Varchar(_) | Uuid => is_indexed,
+        Text | Varchar(_) | Uuid => may_have_index,
         _ => false,
     }
 }

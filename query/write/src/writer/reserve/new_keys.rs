@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The rows then wait in the [buffer](crate::writer::append_buffer), so that many statements make one part. They travel with their
-//! reservation if the transaction has read since its last such INSERT, as it is likely to read again.
+//! reservation if the transaction has run a query since its last such INSERT, as it is likely to run another.
 
 use std::{
     sync::Arc,

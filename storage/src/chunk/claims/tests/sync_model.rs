@@ -24,7 +24,7 @@ const CHUNK: ChunkId = ChunkId(1);
 const NODES: usize = 2;
 const SESSIONS: usize = 2;
 const SEEDS: u64 = 200;
-const STEPS: u64 = 400;
+const STEPS: u64 = 800;
 
 /// A rule that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,6 +215,8 @@ impl SyncWorld {
                 self.calls.push(call);
             } else if self.random.random() {
                 self.sessions[call.session].undo_last();
+            } else {
+                self.end(call.session, &Fate::Aborted);
             }
             return;
         };
@@ -292,8 +294,8 @@ impl SyncWorld {
     fn take_random_step(&mut self) -> Result<(), &'static str> {
         let at = self.random.random_range(0..SESSIONS);
         match self.random.random_range(0..100) {
-            0..6 => {
-                let places = Some(vec![self.random.random_range(0..3)]);
+            0..5 if self.sessions[at].parts.len() < 4 => {
+                let places = Some(vec![self.random.random_range(0..2)]);
                 let role = if self.random.random() {
                     TombstoneRole::Change
                 } else {
@@ -304,15 +306,15 @@ impl SyncWorld {
                 self.sessions[at].push(reservation);
                 self.send(at, SyncRequest::Deferred);
             }
-            6..12 => self.send(at, self.sessions[at].unsynced.sync_all()),
-            12..25 => self.try_commit(at)?,
+            0..11 => self.send(at, self.sessions[at].unsynced.sync_all()),
+            11..25 => self.try_commit(at)?,
             25 => self.sessions[at].undo_last(),
             26 => self.end(at, &Fate::Aborted),
-            27..30 => {
+            27 => {
                 let node = &mut self.nodes[self.random.random_range(0..NODES)];
                 node.restart(self.random.random_range(node.synced..=node.journal.len()), self.now);
             }
-            30 => self.nodes.iter_mut().for_each(|node| node.restart(node.synced, self.now)),
+            28..30 => self.nodes.iter_mut().for_each(|node| node.restart(node.synced, self.now)),
             _ if self.calls.is_empty() => {}
             _ => self.advance_call(),
         }
