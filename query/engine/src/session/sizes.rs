@@ -223,6 +223,9 @@ fn measure_chunks(frame: &Frame, mut chunks: Vec<&Chunk>) -> Result<MeasuredChun
     if !frame.rights.allows(Right::Measure, Object::Catalog) {
         chunks.retain(may_measure);
     }
+    // A table and its indexes share their chunks.
+    chunks.sort_unstable_by_key(|chunk| chunk.id);
+    chunks.dedup_by_key(|chunk| chunk.id);
     let ids = chunks.iter().map(|chunk| chunk.id).collect();
     wait_for(async {
         Ok(MeasuredChunks { ids, reports: ReplicaReports::fetch(frame, &chunks).await })

@@ -84,6 +84,7 @@ fn an_index_finds_ranges_of_texts_and_the_first_rows_of_an_order() {
         &format!("INSERT INTO w {rows}"),
         "CREATE INDEX by_word ON w (word)",
         "CREATE INDEX by_n ON w (n)",
+        "CREATE INDEX unused ON w (upper(word))",
     ] {
         must(&cluster, &mut session, sql);
     }
@@ -95,30 +96,35 @@ fn an_index_finds_ranges_of_texts_and_the_first_rows_of_an_order() {
         ("SELECT n FROM w WHERE n > 20000 ORDER BY n LIMIT 3", "by_n"),
         ("SELECT n FROM w ORDER BY n LIMIT 3", "by_n"),
     ];
-    for change in [
-        "SELECT 1",
-        "DELETE FROM w WHERE n < 300 OR n > 49700 OR n BETWEEN 30000 AND 30100",
-        "UPDATE w SET n = NULL, word = NULL WHERE n <> 700",
-    ] {
-        must(&cluster, &mut session, change);
+    let compare = |session: &mut _| {
         for (query, index) in queries {
-            must(&cluster, &mut session, "SET hypertide.enable_indexes = off");
-            let expected = must(&cluster, &mut session, query);
-            must(&cluster, &mut session, "RESET hypertide.enable_indexes");
-            (0..3)
-                .for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
-            let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
+            must(&cluster, session, "SET hypertide.enable_indexes = off");
+            let expected = must(&cluster, session, query);
+            must(&cluster, session, "RESET hypertide.enable_indexes");
+            (0..3).for_each(|_| assert_eq!(must(&cluster, session, query), expected, "{query}"));
+            let plan = must(&cluster, session, &format!("EXPLAIN {query}"));
             assert!(plan.contains(&format!("Indexes: {index}\n")), "{query}: {plan}");
         }
-    }
+    };
+    compare(&mut session);
+    // The INSERT has checked its keys by the primary key.
     let shown = "SELECT indexrelname, idx_scan > 0 AS used, pg_relation_size(indexrelid) > 50000 * 8 AS built FROM pg_stat_user_indexes ORDER BY 1";
     assert_eq!(
         must(&cluster, &mut session, shown),
-        "indexrelname|used|built\nby_n|t|t\nby_word|t|t\nw_pkey|f|f\nSELECT 3\n"
+        "indexrelname|used|built\nby_n|t|t\nby_word|t|t\nunused|f|f\nw_pkey|t|f\nSELECT 4\n"
     );
     let sums = "SELECT pg_indexes_size('w') = pg_relation_size('by_n') + pg_relation_size('by_word') AS indexes, \
                 pg_total_relation_size('w') > pg_indexes_size('w') AS total, idx_scan > seq_scan AS scans FROM pg_stat_user_tables";
     assert_eq!(must(&cluster, &mut session, sums), "indexes|total|scans\nt|t|t\nSELECT 1\n");
+    let together = "SELECT sum(pg_relation_size(oid)) = pg_total_relation_size('w') AS same FROM pg_class WHERE relname IN ('w', 'by_n', 'by_word')";
+    assert_eq!(must(&cluster, &mut session, together), "same\nt\nSELECT 1\n");
+    for change in [
+        "DELETE FROM w WHERE n < 300 OR n > 49700 OR n BETWEEN 30000 AND 30100",
+        "UPDATE w SET n = NULL, word = NULL WHERE n <> 700",
+    ] {
+        must(&cluster, &mut session, change);
+        compare(&mut session);
+    }
 }
 
 fn random_change(step: u64, key: u64, below: &mut impl FnMut(u64) -> u64) -> String {

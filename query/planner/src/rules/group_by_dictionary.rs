@@ -89,7 +89,11 @@ fn by_ids(
         input,
         input_schema,
     )?;
-    let by_ids = with_limit_of(aggregate, by_ids);
+    // Without a function, a limit keeps the first groups in the order of their keys, and ids have another order than
+    // their texts. The sort above applies the limit anyway.
+    let orders_keys = aggregate.aggr_expr().is_empty()
+        && aggregate.limit_options().is_some_and(|limit| limit.descending().is_some());
+    let by_ids = if orders_keys { by_ids } else { with_limit_of(aggregate, by_ids) };
     Ok(Some(Arc::new(TextsExec::new(Arc::new(by_ids), columns, aggregate.schema())?)))
 }
 

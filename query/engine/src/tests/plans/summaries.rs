@@ -238,6 +238,13 @@ fn groups_of_texts_are_found_by_ids() {
         ("SELECT host, count(*) FROM cpu WHERE usage > 3 OR up GROUP BY host", "host"),
         ("SELECT note, sum(usage) FROM cpu WHERE NOT up GROUP BY note LIMIT 100", "note"),
         ("SELECT DISTINCT note, host FROM cpu WHERE level * 2 > 7", "note, host"),
+        ("SELECT DISTINCT host FROM cpu WHERE level * 2 > 7 ORDER BY host LIMIT 1", "host"),
+        ("SELECT DISTINCT host FROM cpu WHERE level * 2 > 7 ORDER BY host DESC LIMIT 1", "host"),
+        ("SELECT note FROM cpu WHERE level * 2 > 7 GROUP BY note ORDER BY note LIMIT 2", "note"),
+        (
+            "SELECT note FROM cpu WHERE level * 2 > 7 GROUP BY note ORDER BY note DESC LIMIT 2",
+            "note",
+        ),
         // Grouping keeps only one row of each group.
         ("SELECT count(DISTINCT note) FROM cpu WHERE NOT up", ""),
         // Expressions over a text column need the texts themselves.
