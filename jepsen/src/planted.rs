@@ -20,6 +20,8 @@ struct Bug {
     checkers: &'static [&'static str],
     /// Number of data nodes, if it matters.
     data: Option<u8>,
+    /// Least length of an attempt.
+    seconds_min: u64,
 }
 
 const fn bug(
@@ -27,7 +29,7 @@ const fn bug(
     (workload, faults): (&'static str, &'static str),
     checkers: &'static [&'static str],
 ) -> Bug {
-    Bug { name, workload, faults, checkers, data: None }
+    Bug { name, workload, faults, checkers, data: None, seconds_min: 0 }
 }
 
 const BUGS: [Bug; 18] = [
@@ -40,8 +42,9 @@ const BUGS: [Bug; 18] = [
     bug("bug_truncate_on_checksum_error", ("insert", "flip,zero"), &["C1"]),
     bug("bug_forget_erases", ("caggs", "none"), &["C26"]),
     bug("bug_group_ignores_overlap", ("upserts", "none"), &["C12"]),
-    bug("bug_index_drops_edge", ("counter", "kill"), &["C12"]),
-    bug("bug_sync_skips_deferred", ("counter", "power-all,kill-all"), &["C12"]),
+    // Only segments have indexes, and a data node flushes after a minute.
+    Bug { seconds_min: 90, ..bug("bug_index_drops_edge", ("blocks", "none"), &["C12"]) },
+    bug("bug_sync_skips_deferred", ("blocks", "power-all,kill-all"), &["C12"]),
     bug("bug_group_keeps_cancelled", ("small", "none"), &["C2"]),
     bug("bug_read_skips_buffer", ("small", "none"), &["C27"]),
     bug("bug_ordered_unchecked", ("keys", "none"), &["C11"]),
@@ -116,7 +119,7 @@ async fn look_for(bug: &Bug, args: &Args) -> anyhow::Result<Found> {
         let hurt = |checker: &&&str| results.violation_counts.contains_key(**checker);
         let by: Vec<String> =
             bug.checkers.iter().filter(hurt).map(|name| (*name).to_owned()).collect();
-        if !by.is_empty() || (attempts + 1) * args.seconds > args.within {
+        if !by.is_empty() || (attempts + 1) * args.seconds.max(bug.seconds_min) > args.within {
             return Ok(Found { attempts, took: start.elapsed(), results, by });
         }
     }
@@ -129,7 +132,7 @@ async fn attempt(bug: &Bug, args: &Args, seed: u64) -> anyhow::Result<Results> {
         data: bug.data.unwrap_or(args.shared.data),
         ..args.shared.clone()
     };
-    let config = shared.config(bug.workload, &faults, (seed, args.seconds))?;
+    let config = shared.config(bug.workload, &faults, (seed, args.seconds.max(bug.seconds_min)))?;
     if !holds(&config.binary, bug.name).await {
         bail!("{} was built without {}", config.binary, bug.name);
     }

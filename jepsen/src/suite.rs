@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 43] = [
+const SCENARIOS: [(&str, &str, &str); 44] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -32,6 +32,7 @@ const SCENARIOS: [(&str, &str, &str); 43] = [
     ("bank", "bank", "kill,pause,network"),
     ("counter", "counter", "kill,pause,network"),
     ("upserts", "upserts", "kill,power,pause"),
+    ("blocks", "blocks", "kill,power,power-all,isolate"),
     ("registers", "registers", "kill,pause,network"),
     ("caggs", "caggs", "kill,pause,move"),
     ("stall", "stall", "unread,kill"),

@@ -1,6 +1,6 @@
 //! C12: no update is lost or applied twice. The sum of all accounts is the same in every snapshot. A counter is at
 //! least the number of increments acknowledged before the read, and at most the number of those started by its end.
-//! The same holds for the rows of a sweep, which sees its own increment.
+//! The same holds for the rows of a sweep, which sees its own increment. Counters that cannot be read in the end are lost.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +38,13 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
             }
             _ => {}
         }
+    }
+    let last_reads =
+        || evidence.ops.iter().filter(|op| op.closing && op.action == Action::Counters);
+    if let Some(last) = last_reads().next_back() {
+        verdict.fact(last_reads().any(|op| op.outcome == Outcome::Ok), || {
+            violation(format_args!("the counters cannot be read: {}", last.message), &[last.id])
+        });
     }
     verdict
 }
@@ -114,6 +121,18 @@ mod tests {
     fn read(plant: &mut Plant, times: (u64, u64), action: Action, values: &[i64]) {
         let pairs = (0..).zip(values.iter().copied()).collect();
         plant.op(times, action, Outcome::Ok, Answer::Pairs { at: Some(1), pairs });
+    }
+
+    #[test]
+    fn counters_that_cannot_be_read_in_the_end_are_lost() {
+        let mut plant = Plant::default();
+        plant.op((0, 10), Action::Counters, Outcome::Info, Answer::default());
+        assert_eq!(plant.verdict("C12").found, 0);
+        plant.evidence.ops[0].closing = true;
+        assert_eq!(plant.verdict("C12").found, 1);
+        read(&mut plant, (20, 30), Action::Counters, &[0; COUNTERS as usize]);
+        plant.evidence.ops[1].closing = true;
+        assert_eq!(plant.verdict("C12").found, 0);
     }
 
     #[test]

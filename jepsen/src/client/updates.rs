@@ -72,9 +72,12 @@ impl Client {
             return self.hold_counter(&sql, held).await;
         }
         if block {
-            let key = format!("(SELECT key FROM counter_names WHERE name = md5('{counter}'))");
+            let by_name = format!(
+                "UPDATE counters SET value = value + 1 \
+                 WHERE key = (SELECT key FROM counter_names WHERE name = md5('{counter}'))"
+            );
             return self
-                .block(&[&format!("UPDATE counters SET value = value + 1 WHERE key = {key}")], held)
+                .block(&[if counter.is_multiple_of(3) { &by_name } else { &sql }], held)
                 .await;
         }
         // The two forms commit in different kinds of groups.

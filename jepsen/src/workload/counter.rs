@@ -19,3 +19,12 @@ pub(super) const UPSERTS: Workload = Workload {
     conduct: ClientConduct::Crowding,
     mix: &[(Kind::Upsert, 80), (Kind::Count, 2), (Kind::Counters, 18)],
 };
+
+/// Blocks that seldom compete, so that they reserve their rows beside the read, and leave their syncs to the commit.
+pub(super) const BLOCKS: Workload = Workload {
+    name: "blocks",
+    about: "transaction blocks increment many counters, by key or through an index",
+    times: Times::Spread,
+    conduct: ClientConduct::Patient,
+    mix: &[(Kind::BlockCount, 75), (Kind::Count, 2), (Kind::Counters, 23)],
+};

@@ -16,7 +16,7 @@
 //! | [`squeeze`] | `compress_chunk` and `decompress_chunk` under load |
 //! | [`keys`] | unique keys: DO UPDATE, DO NOTHING, and duplicate key errors |
 //! | [`bank`] | UPDATE transfers money between accounts |
-//! | [`counter`] | UPDATE increments counters; upserts of many clients at one access node do so, too |
+//! | [`counter`] | UPDATE increments counters, also in blocks; upserts of many clients at one access node do so, too |
 //! | [`hold`] | the same, also in long transaction blocks |
 //! | [`registers`] | transaction blocks that read two registers and write one |
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
@@ -109,6 +109,8 @@ pub(crate) enum Kind {
     Hold,
     /// Increment of one of many counters by an upsert.
     Upsert,
+    /// Increment of one of many counters in a transaction block.
+    BlockCount,
     /// Read of counters.
     Counters,
     /// Read of two registers and write of one, in one transaction.
@@ -204,7 +206,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 35] = [
+pub(crate) const WORKLOADS: [Workload; 36] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -220,6 +222,7 @@ pub(crate) const WORKLOADS: [Workload; 35] = [
     bank::WORKLOAD,
     counter::WORKLOAD,
     counter::UPSERTS,
+    counter::BLOCKS,
     hold::WORKLOAD,
     registers::WORKLOAD,
     mixed::WORKLOAD,

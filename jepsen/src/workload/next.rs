@@ -113,6 +113,9 @@ impl Next {
                 Action::Count { counter, block: self.rng.chance(50), held_ms: 0 }
             }
             Kind::Upsert => self.upsert(),
+            Kind::BlockCount => {
+                Action::Count { counter: self.rng.range(0, COUNTERS), block: true, held_ms: 0 }
+            }
             Kind::Counters => Action::Counters,
             Kind::Swap => Action::Swap { wid },
             Kind::Registers => Action::Registers,
