@@ -1,4 +1,4 @@
-//! Queries that run again without being bound and planned: constants, [row programs](super::row_program), and
+//! Queries that run again without being bound and planned: [row programs](super::row_program), and
 //! [filtered scans](super::filtered_scan) whose parameters are all in the WHERE clause.
 //!
 //! An execution does so little on the access node that it stays on the thread of its session. Waking another thread would
@@ -6,14 +6,11 @@
 
 use std::sync::Arc;
 
-use arrow::{
-    array::{RecordBatch, RecordBatchOptions},
-    datatypes::SchemaRef,
-};
+use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{
     common::ScalarValue,
     execution::SendableRecordBatchStream,
-    logical_expr::{Expr, LogicalPlan, utils::split_conjunction},
+    logical_expr::{Expr, utils::split_conjunction},
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use hypertide_runtime::Error;
@@ -35,32 +32,24 @@ use super::{
 /// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
 pub(crate) const PARAMETER_BYTES_MAX: usize = 32 << 10;
 
-/// A query that is ready for any values of its parameters.
+/// A query that is ready for any values of its parameters, in at least one of two forms.
 #[derive(Debug)]
-pub enum ReusableQuery {
-    /// The row of a query that selects only literals, such as `SELECT 1`.
-    Constant(RecordBatch),
-    /// A query over tables, in at least one of two forms. The scan runs if the program finds too many rows.
-    Tables(Option<Box<RowProgram>>, Option<ReusableScan>),
+pub struct ReusableQuery {
+    pub program: Option<RowProgram>,
+    /// Runs if the program finds too many rows.
+    pub scan: Option<ReusableScan>,
 }
 
 impl ReusableQuery {
     /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
     pub fn new(query: &BoundQuery, example: &Environment, ctx: &QueryContext) -> Option<Self> {
         let template = QueryTemplate::of(query, example.style);
-        if let Some(QueryTemplate { shape, .. }) = &template
-            && let Some(values) = literal_row(shape)
-        {
-            let arrays = values.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?;
-            let one = RecordBatchOptions::new().with_row_count(Some(1));
-            return RecordBatch::try_new_with_options(result_columns(query, shape), arrays, &one)
-                .ok()
-                .map(Self::Constant);
-        }
-        let program = RowProgram::new(query, &query.parameters, example.style, ctx);
-        let program = program.filter(|own| own.has_lookups).map(Box::new);
         let scan = template.and_then(|template| ReusableScan::new(query, template, example, ctx));
-        (program.is_some() || scan.is_some()).then_some(Self::Tables(program, scan))
+        let program = RowProgram::new(query, &query.parameters, example.style, ctx);
+        // A scan aggregates on the data node. Without a table, operators mostly generate many rows.
+        let program =
+            program.filter(|own| !own.has_operators || (own.has_lookups && scan.is_none()));
+        (program.is_some() || scan.is_some()).then_some(Self { program, scan })
     }
 }
 
@@ -153,23 +142,4 @@ pub fn single_batch(batch: RecordBatch) -> SendableRecordBatchStream {
     let schema = batch.schema();
     let batches = (batch.num_rows() > 0).then_some(Ok(batch));
     Box::pin(RecordBatchStreamAdapter::new(schema, futures::stream::iter(batches)))
-}
-
-/// Returns the values of a plan that only selects literals.
-fn literal_row(plan: &LogicalPlan) -> Option<Vec<&ScalarValue>> {
-    let projection = match plan {
-        LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => return Some(Vec::new()),
-        LogicalPlan::Projection(projection) => projection,
-        _ => return None,
-    };
-    let below = literal_row(&projection.input)?;
-    let values = projection.expr.iter().map(|expr| {
-        match if let Expr::Alias(alias) = expr { alias.expr.as_ref() } else { expr } {
-            Expr::Column(column) => {
-                below.get(projection.input.schema().maybe_index_of_column(column)?).copied()
-            }
-            other => other.as_literal(),
-        }
-    });
-    values.collect()
 }

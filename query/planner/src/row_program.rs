@@ -9,19 +9,19 @@
 //! filter  c.name LIKE $2
 //! ```
 //!
-//! - A program has inner and left joins, filters, computed columns, ORDER BY, LIMIT, and subqueries without outer columns. Its
-//!   rows come from [lookups](super::table_lookup) in ordinary tables, and from earlier parts of its statement.
+//! - Joins, filters, computed columns, ORDER BY and LIMIT are [steps] of its own. Subqueries and common table expressions
+//!   are [subprograms](subprogram), and most other relations [operators](operator) with a kept plan.
+//! - Its rows come from [lookups](super::table_lookup) in ordinary tables, from VALUES, and from earlier parts of its statement.
 //! - It has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
 
 mod compiler;
 mod join_tree;
 mod key_tests;
+mod operator;
 mod steps;
+mod subprogram;
 
-use std::{
-    borrow::Cow,
-    sync::atomic::{AtomicU32, Ordering},
-};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use arrow::{
     array::{RecordBatch, RecordBatchOptions},
@@ -38,10 +38,11 @@ use hypertide_sql::{
 pub use self::key_tests::fixed_value;
 use self::{
     compiler::ProgramCompiler,
-    steps::{Pipeline, ProgramRows, ProgramRun},
+    steps::{ProgramRows, ProgramRun},
+    subprogram::Subprogram,
 };
 use super::{
-    compiled_expression::{CompiledExpression, ExecutionValues},
+    compiled_expression::ExecutionValues,
     context::QueryContext,
     query_plan::{result_columns, with_nested_types},
     reusable_query::PARAMETER_BYTES_MAX,
@@ -54,16 +55,12 @@ const SKIPPED_RUNS: u32 = 16;
 /// A query that is ready for any values of its parameters, as long as the definitions that it was bound with.
 #[derive(Debug)]
 pub struct RowProgram {
-    parameter_count: usize,
-    /// Subqueries whose values follow the parameters, in the order in which they run. One without a column is an EXISTS.
-    subqueries: Vec<Pipeline>,
-    main: Pipeline,
-    /// The expressions without columns. As in PostgreSQL, an error in them counts even if no row needs their values.
-    constants: Vec<CompiledExpression>,
+    body: Subprogram,
     /// Columns of the result.
     pub columns: SchemaRef,
     /// True if it reads a table of the catalog.
     pub(crate) has_lookups: bool,
+    pub(crate) has_operators: bool,
     runs_to_skip: AtomicU32,
 }
 
@@ -75,8 +72,10 @@ impl RowProgram {
         style: TextStyle,
         ctx: &QueryContext,
     ) -> Option<Self> {
-        let mut compiler = ProgramCompiler::new(parameters.len(), style, ctx);
-        let (main, types) = compiler.compile_query(query)?;
+        let mut compiler = ProgramCompiler::new(style, ctx);
+        let ids: Vec<_> = query.output.iter().map(|column| column.id).collect();
+        let (body, types) =
+            compiler.compile_subprogram(query.relation.clone(), Some(&ids), parameters.len())?;
         let null = |pg_type: &PgType| ScalarValue::try_from(&catalog().arrow_type(*pg_type)).ok();
         let nulls = parameters.iter().map(null).collect::<Option<_>>()?;
         let environment =
@@ -84,22 +83,21 @@ impl RowProgram {
         // The plan has described the result to the client.
         let planned = lower_query(query, &environment, Strictness::Eager).ok()?;
         let columns = result_columns(query, &planned.plan);
-        columns.fields().iter().map(|field| field.data_type()).eq(&types).then(|| Self {
-            parameter_count: parameters.len(),
-            subqueries: compiler.subqueries,
-            main,
-            constants: compiler.constants,
+        let types = types.iter().map(|(_, data_type)| data_type);
+        columns.fields().iter().map(|field| field.data_type()).eq(types).then(|| Self {
+            body,
             columns,
             has_lookups: compiler.has_lookups,
+            has_operators: compiler.has_operators,
             runs_to_skip: AtomicU32::new(0),
         })
     }
 
-    /// Returns all rows of the query; `None` if this execution needs a plan.
+    /// Returns all rows of the query; `None` if this execution needs a plan. Only lookups and operators need the context.
     pub async fn run(
         &self,
         execution: &ExecutionValues<'_>,
-        ctx: &QueryContext,
+        ctx: Option<&QueryContext>,
     ) -> Option<RecordBatch> {
         let skips = self.runs_to_skip.load(Ordering::Relaxed);
         if skips > 0 {
@@ -116,39 +114,16 @@ impl RowProgram {
     async fn try_run(
         &self,
         execution: &ExecutionValues<'_>,
-        ctx: &QueryContext,
+        ctx: Option<&QueryContext>,
     ) -> Result<RecordBatch, Error> {
         let bytes: usize = execution.parameters.iter().map(ScalarValue::size).sum();
-        if execution.parameters.len() != self.parameter_count || bytes > PARAMETER_BYTES_MAX {
-            return Err(needs_plan("the parameters do not fit"));
+        if bytes > PARAMETER_BYTES_MAX {
+            return Err(needs_plan("the parameters are too large"));
         }
-        let mut parameters = Cow::Borrowed(execution.parameters);
-        for subquery in &self.subqueries {
-            let execution = ExecutionValues { parameters: &parameters, ..*execution };
-            let rows = subquery.run(ProgramRun { execution, ctx }).await?;
-            parameters.to_mut().push(subquery_value(&rows)?);
-        }
-        let run = ProgramRun {
-            execution: ExecutionValues { parameters: &parameters, ..*execution },
-            ctx,
-        };
-        let ProgramRows { count, columns } = self.main.run(run).await?;
-        if count == 0 {
-            for constant in &self.constants {
-                run.evaluate(constant, &ProgramRows::ONE).await?;
-            }
-        }
+        let ProgramRows { count, columns } =
+            self.body.run(ProgramRun { execution: *execution, ctx }).await?;
         let schema = with_nested_types(&self.columns, &columns);
         let options = RecordBatchOptions::new().with_row_count(Some(count));
         Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
-    }
-}
-
-fn subquery_value(rows: &ProgramRows) -> Result<ScalarValue, Error> {
-    match (rows.columns.first(), rows.count) {
-        (None, count) => Ok(ScalarValue::from(count > 0)),
-        (Some(values), 0) => Ok(ScalarValue::try_from(values.data_type())?),
-        (Some(values), 1) => Ok(ScalarValue::try_from_array(values, 0)?),
-        (Some(_), _) => Err(needs_plan("a subquery has several rows")),
     }
 }

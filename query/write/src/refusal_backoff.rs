@@ -19,6 +19,8 @@ pub enum WriteAssumption {
     NewKeys,
     /// No other transaction writes the same keys.
     NoCompetitor,
+    /// The row with its key exists, and no other transaction holds it.
+    FreeRow,
 }
 
 type SkippedWrites = BTreeMap<(TableId, WriteAssumption), u32>;

@@ -33,6 +33,7 @@ use cagg_delete::CaggDelete;
 pub(crate) use conflict_retries::Attempts;
 use copied_tables::CopiedTables;
 use datafusion::common::ScalarValue;
+use hypertide_distributed::Snapshot;
 use hypertide_meta::{Image, catalog::Table};
 use hypertide_planner::query_plan::QueryPlan;
 use hypertide_runtime::{Error, TransactionStatus, access::ChangeRights};
@@ -195,26 +196,15 @@ async fn run_attempts(
         }
     }
     let mut alone = None;
-    if let Some(table) =
-        table.filter(|table| identified.is_none() && group_commit::takes_table(table))
+    if identified.is_none()
+        && matches!(ast, Ast::Update(_) | Ast::Delete(_))
+        && table.is_some_and(|table| group_commit::takes_table(&table))
+        && session.status() == TransactionStatus::Idle
+        && !session.locks.has_claim()
+        && let Some(rows) =
+            Box::pin(point_change::run_in_group(session, ast, prepared, values, &mut alone)).await?
     {
-        let is_buffered =
-            session.block.writer().is_some_and(|writer| writer.buffers_keys_of(table.id));
-        let rows = match ast {
-            Ast::Update(_) if is_buffered => {
-                Box::pin(point_change::update_buffered(session, ast, prepared, values)).await?
-            }
-            Ast::Update(_) | Ast::Delete(_)
-                if session.status() == TransactionStatus::Idle && !session.locks.has_claim() =>
-            {
-                Box::pin(point_change::run_in_group(session, ast, prepared, values, &mut alone))
-                    .await?
-            }
-            _ => None,
-        };
-        if let Some(rows) = rows {
-            return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
-        }
+        return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
     }
     let mut attempts = Box::pin(Attempts::begin(session)).await?;
     let last_request = session.locks.last_request();
@@ -291,12 +281,8 @@ async fn run_planned(
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
     let deadline = session.deadline();
-    // A function may read the rows that the transaction has buffered.
-    let may_call = || session.engine.catalog.image().catalog.routines().next().is_some();
-    let mut snapshot = match reads_no_rows(session, ast) && !may_call() {
-        true => session.snapshot_for_append().await?,
-        false => session.fresh_snapshot().await?,
-    };
+    let snapshot = take_snapshot(session, ast, prepared, values, identified.is_some()).await?;
+    let Some(mut snapshot) = snapshot else { return Ok(Reply::Done(format!("{command} 1"))) };
     let mut writer = session.take_writer()?;
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
@@ -352,6 +338,25 @@ async fn run_planned(
         loan.give_back(compiled);
     }
     finish(session, prepared, writer, result, identified).await
+}
+
+/// Returns the snapshot of a statement; `None` if it has updated its row in the buffer instead.
+async fn take_snapshot(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    has_write_id: bool,
+) -> Result<Option<Snapshot>, Error> {
+    // A function may read the rows that the transaction has buffered.
+    let may_call = || session.engine.catalog.image().catalog.routines().next().is_some();
+    if reads_no_rows(session, ast) && !may_call() {
+        session.snapshot_for_append().await.map(Some)
+    } else if matches!(ast, Ast::Update(_) | Ast::Delete(_)) && !has_write_id {
+        Box::pin(point_change::begin_beside_buffer(session, ast, prepared, values)).await
+    } else {
+        session.fresh_snapshot().await.map(Some)
+    }
 }
 
 /// Checks the rights for the parts of a statement, takes the table locks of its locking clauses, and notes its targets.

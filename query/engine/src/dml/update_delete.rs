@@ -10,11 +10,13 @@ pub(crate) mod chunk_rewrite;
 pub(crate) mod group_commit;
 mod identical_rows;
 pub(crate) mod matched_rows;
+pub(crate) mod point_program;
 mod predicate_delete;
 pub(crate) mod present_rows;
 mod replacement;
 pub(crate) mod row_hashes;
 mod row_ids;
+pub(crate) mod taken_row;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tombstones;
@@ -35,7 +37,7 @@ use hypertide_sql::{
     pg_types::time_zone::Zone,
 };
 use hypertide_write::writer::Writer;
-use matched_rows::{Reading, identifying_columns, read_rows};
+use matched_rows::{Reading, identifying_columns, read_source};
 use replacement::RowReplacement;
 
 use super::{
@@ -53,8 +55,9 @@ pub(crate) async fn update(
 ) -> Result<ChangedRows, Error> {
     let all = change.table.columns.columns.len();
     let reading = Reading::new(change, rows, true)?;
-    let mut matched = reading.rows().await?;
+    let (mut matched, taken_from) = reading.take_rows(writer).await?;
     let mut replacement = RowReplacement::new(change, &reading.columns, &reading.by);
+    replacement.taken_from = taken_from;
     if matched.is_bulk {
         replacement.use_spool(Box::pin(predicate_delete::find(&reading)).await?).await?;
     }
@@ -104,8 +107,9 @@ pub(crate) async fn delete(
     {
         return delete_by_condition(&reading, writer, all).await;
     }
-    let mut matched = reading.rows().await?;
+    let (mut matched, taken_from) = reading.take_rows(writer).await?;
     let mut replacement = RowReplacement::new(change, &reading.columns, &reading.by);
+    replacement.taken_from = taken_from;
     if matched.is_bulk {
         match predicate_delete::find(&reading).await? {
             Some(exact) if !needs_rows => {
@@ -152,7 +156,7 @@ pub(crate) async fn merge(
     let all = table.columns.columns.len();
     let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
     let columns: Vec<usize> = (0..all).collect();
-    let matched = read_rows(change, merged.query.clone(), &columns).await?;
+    let matched = read_source(change, || merged.query.clone(), &columns).await?;
     let mut matched = row_ids::refuse_repeats(change.frame, matched).await?;
     let mut replacement = RowReplacement::new(change, &columns, &by);
     if matched.is_bulk {

@@ -80,7 +80,7 @@ impl Frame {
         program: Option<&RowProgram>,
         parameters: &[ScalarValue],
     ) -> Option<SendableRecordBatchStream> {
-        program?.run(&self.execution(parameters), &self.ctx).await.map(single_batch)
+        program?.run(&self.execution(parameters), Some(&self.ctx)).await.map(single_batch)
     }
 }
 

@@ -40,12 +40,22 @@ pub(crate) struct PointPlan {
 /// The part of such a statement that is the same in each execution.
 #[derive(Debug)]
 pub(crate) struct PointProgram {
-    /// One for each column of the primary key.
-    pub(crate) key: Vec<CompiledExpression>,
+    pub(crate) key: RowKey,
     /// Tests the condition, and computes the old columns followed by the new values.
     pub(crate) query: CompiledQuery,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
+    /// True if `query` is all its work: it has no RETURNING, and concerns neither rules nor foreign keys.
+    pub(crate) is_plain: bool,
+}
+
+/// The primary key that a condition names.
+#[derive(Debug)]
+pub(crate) struct RowKey {
+    /// One for each of its columns.
+    pub(crate) values: Vec<CompiledExpression>,
+    /// True if the condition holds for any row with the key.
+    pub(crate) is_whole_condition: bool,
 }
 
 /// The end of a statement's part in a group.

@@ -1,7 +1,7 @@
 //! Statement cache: [reusable queries](ReusableQuery) and [compiled changes](changes) by their text, shared by all sessions of an access node.
 //!
 //! - The key has all that the binder takes from a session. An entry is used only while the definitions of the catalog, which
-//!   include roles and rights, are those that it was bound with.
+//!   include roles and rights, are those that it was bound with. In REPEATABLE READ, so must be those of the snapshot.
 //! - Queries that hold values of a session or of the clock, or rows of system tables, are not cached.
 //! - A query is prepared at its second execution, since many texts run only once.
 //! - Texts without parameters that differ only in the [literals of WHERE and SET](FilterLiterals) share an entry. The cache reports no
@@ -14,6 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
+use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{Catalog, CatalogScope};
 use hypertide_planner::{
     cagg::finer_cagg::add_bucketed_tables, query_task::on_query_threads,
@@ -73,8 +74,17 @@ pub struct CachedStatement {
 
 impl CachedStatement {
     /// Returns true if binding the text with this catalog would give the same query.
-    pub(crate) fn is_valid_in(&self, catalog: &Catalog) -> bool {
+    fn is_valid_in(&self, catalog: &Catalog) -> bool {
         self.definitions.as_ref().is_none_or(|own| own.shares_definitions(catalog))
+    }
+
+    /// The same for both catalogs of a snapshot.
+    pub(crate) fn is_valid_at(&self, snapshot: &Snapshot) -> bool {
+        snapshot.view.iter().chain([&snapshot.image]).all(|own| self.is_valid_in(&own.catalog))
+    }
+
+    pub(crate) const fn uses_catalog(&self) -> bool {
+        self.definitions.is_some()
     }
 }
 
@@ -181,7 +191,6 @@ impl Session {
             && !is_cut_off(sql)
             && self.settings.on(PLAN_CACHE)
             && self.settings.on(PUSHDOWN)
-            && !self.repeats_reads()
             && self.routines.scope.as_ref().is_none_or(|scope| scope.transition_tables.is_empty());
         is_cacheable.then(|| StatementKey {
             text: sql.to_owned(),
@@ -214,8 +223,7 @@ impl Session {
         query: &Ast,
         values: &[ScalarValue],
     ) -> Result<CachedStatement, Error> {
-        let snapshot = self.near_snapshot();
-        let frame = self.frame_of(snapshot)?;
+        let frame = self.frame_of(Snapshot::newest_of(self.engine.catalog.image()))?;
         let bound = bind_timeless(&frame, query, frame.declared_parameters()).await?;
         prepare_entry(&frame, bound, values).await
     }
@@ -226,8 +234,7 @@ impl Session {
         query: &Ast,
         literals: &FilterLiterals,
     ) -> Result<Option<CachedStatement>, Error> {
-        let snapshot = self.near_snapshot();
-        let frame = self.frame_of(snapshot)?;
+        let frame = self.frame_of(Snapshot::newest_of(self.engine.catalog.image()))?;
         let bound = match literals.parameterize(query) {
             Some(query) => bind_timeless(&frame, &query, literals.declared_types()).await?,
             None => None,
@@ -276,9 +283,6 @@ async fn prepare_entry(
         Ok(ReusableQuery::new(&bound, &example, &owned.ctx))
     };
     let query = on_query_threads(&frame.ctx, Box::pin(preparing)).await?;
-    // A constant takes no read barrier, so it must not come from a view.
-    let query =
-        query.filter(|query| !(uses_catalog && matches!(query, ReusableQuery::Constant(_))));
     Ok(CachedStatement { definitions, parameters, query, changes: None })
 }
 

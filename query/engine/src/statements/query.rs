@@ -146,12 +146,12 @@ async fn run_plain(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
+    session.admit_statement(prepared, query, &values).await?;
     if session.repeats_reads() {
         let frame = session.frame().await?;
         let plan = plan_query(&frame, query, &values).await?;
         return Ok(reply(prepared, start_query(session, &frame, &plan).await?));
     }
-    session.admit_statement(prepared, query, &values).await?;
     let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
     if frame.link.has_calls() {
         return Ok(reply(

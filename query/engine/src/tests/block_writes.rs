@@ -47,6 +47,75 @@ fn each_insert_sends_only_its_reservation() {
 }
 
 #[test]
+fn each_change_by_key_sends_only_its_tombstone() {
+    let (cluster, mut session) = start(2);
+    for sql in [
+        "CREATE TABLE t (a text, b int, n int CHECK (n >= 0), PRIMARY KEY (b, a))",
+        "DROP FUNCTION capitalize CASCADE",
+        "INSERT INTO t SELECT 'k', n, 0 FROM generate_series(0, 29) n",
+        "BEGIN",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for id in 0..10 {
+        for change in [
+            format!("UPDATE t SET n = n + 1 WHERE a = 'k' AND b = {id}"),
+            format!("UPDATE t SET n = n + 2 WHERE b = 1{id} AND a = 'k' RETURNING n"),
+            format!("DELETE FROM t WHERE a = 'k' AND b = 2{id}"),
+        ] {
+            assert!(must(&cluster, &mut session, &change).ends_with(" 1\n"), "{change}");
+        }
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().shares, [(30, 0)]);
+    let mut other = cluster.session();
+    let lock = |id| format!("SELECT FROM t WHERE b = {id} FOR UPDATE NOWAIT");
+    assert!(cluster.run(&mut other, &lock(3)).contains("55P03"));
+    // A key without a row stays free.
+    assert_eq!(
+        must(&cluster, &mut session, "DELETE FROM t WHERE a = 'k' AND b = 30"),
+        "DELETE 0\n"
+    );
+    must(&cluster, &mut other, "INSERT INTO t VALUES ('k', 30, 100)");
+    must(&cluster, &mut session, "COMMIT");
+    let sums = must(&cluster, &mut other, "SELECT count(*), sum(n) FROM t");
+    assert_eq!(sums, "count|sum\n21|130\nSELECT 1\n");
+}
+
+#[test]
+fn a_row_that_is_taken_by_its_primary_key_is_held_under_all_its_keys() {
+    let (cluster, mut session) = start(2);
+    let mut other = cluster.session();
+    must(&cluster, &mut other, "SET lock_timeout = 50");
+    must(
+        &cluster,
+        &mut other,
+        "INSERT INTO parent SELECT n, 'n' || n, NULL, 0 FROM generate_series(1, 3) n",
+    );
+    for (holder, insert_state) in [
+        ("UPDATE parent SET amount = amount + 1 WHERE id = 1", "55P03"),
+        ("SELECT * FROM parent WHERE id = 1 FOR UPDATE", "23505"),
+        ("DELETE FROM parent WHERE id = 1", "55P03"),
+    ] {
+        must(&cluster, &mut session, "BEGIN");
+        must(&cluster, &mut session, holder);
+        for (rival, state) in [
+            (
+                "INSERT INTO parent VALUES (9, 'n1') ON CONFLICT (name) DO UPDATE SET amount = 9",
+                "55P03",
+            ),
+            ("UPDATE parent SET amount = 9 WHERE name = 'n1'", "55P03"),
+            ("SELECT FROM parent WHERE name = 'n1' FOR SHARE NOWAIT", "55P03"),
+            ("INSERT INTO parent VALUES (9, 'n1')", insert_state),
+        ] {
+            let output = cluster.run(&mut other, rival);
+            assert!(output.contains(state), "{holder}; {rival}: {output}");
+        }
+        must(&cluster, &mut other, "UPDATE parent SET amount = 9 WHERE name = 'n2'");
+        must(&cluster, &mut session, "COMMIT");
+    }
+}
+
+#[test]
 fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
     let (cluster, mut first) = start(2);
     let mut second = cluster.session();
@@ -77,7 +146,7 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(20) {
+    match below(27) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -91,6 +160,16 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
         14 | 15 => format!("DELETE FROM parent WHERE id = {id}"),
         16 | 17 => format!("DELETE FROM child WHERE id IN ({id}, {other}, {third})"),
         18 => format!("INSERT INTO log VALUES ({id})"),
+        19 | 20 => format!("UPDATE child SET parent = {other} WHERE id = {id}"),
+        21 => format!(
+            "UPDATE child SET sibling = nullif({other}, 1 / {third}) WHERE id = {id} RETURNING *"
+        ),
+        22 => format!("UPDATE child SET parent = NULL WHERE id = {id} AND parent < {other}"),
+        23 => format!("DELETE FROM child WHERE id = {id} RETURNING parent"),
+        24 => format!(
+            "UPDATE child SET parent = (SELECT parent FROM child WHERE id = {other}) WHERE id = {id}"
+        ),
+        25 => format!("SELECT * FROM parent WHERE id = {id} FOR UPDATE"),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
     }
 }
@@ -106,7 +185,7 @@ fn random_blocks_give_the_answers_of_single_statements() {
         xxh3_64_with_seed(&draws.to_le_bytes(), 2) % end
     };
     must(&blocks, &mut in_block, "BEGIN");
-    for step in 1..=400 {
+    for step in 1..=500 {
         let sql = random_statement(&mut below);
         let expected = singles.run(&mut alone, &sql);
         assert!(!expected.contains("XX000"), "{sql}: {expected}");

@@ -98,7 +98,6 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
     let queries = [
         "SELECT v FROM m ORDER BY v LIMIT 2 OFFSET $1",
         "SELECT max(v + $1) FROM m",
-        "SELECT $1",
         "SELECT count(*) FROM m WHERE v < $1 AND v % 2 = 0",
         "SELECT max(v), now() > to_timestamp(0) FROM m WHERE v < $1",
         "SELECT count(*) FROM m WHERE v < $1 AND time < 'now'",
@@ -114,6 +113,12 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
         assert!(!twins.is_cached("q"), "{query}");
         twins.both("DEALLOCATE q");
     }
+    twins.both("PREPARE q (int) AS SELECT $1, statement_timestamp() > now()");
+    assert!(twins.repeat("EXECUTE q (0)").contains("\n0|f\n"));
+    assert!(twins.is_cached("q"));
+    twins.both("BEGIN");
+    assert!(twins.both("EXECUTE q (5)").contains("\n5|t\n"));
+    twins.both("COMMIT");
     let past = "SELECT count(*) FROM m WHERE time <= now() + interval '0 days' AND v = -1";
     assert!(twins.repeat(past).contains("\n0\n"));
     assert!(is_reusable(&twins.cluster, &mut twins.cached, past));

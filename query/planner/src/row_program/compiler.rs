@@ -4,25 +4,24 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{compute::SortOptions, datatypes::DataType};
 use datafusion::{
-    catalog::Session as _, common::ScalarValue, datasource::source_as_provider, logical_expr::Expr,
+    catalog::Session as _, common::tree_node::TreeNode as _, datasource::source_as_provider,
+    logical_expr::Expr,
 };
 use hypertide_distributed::{ScanIndex, ScanOrder, ScanSpec};
 use hypertide_sql::{
     binder::{
         RowsTable,
-        tree::{
-            BoundQuery, ColumnId, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
-            TableScan,
-        },
+        tree::{ColumnId, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind, TableScan},
     },
     lower::OpenExpression,
-    pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
+    pg_types::text_output::TextStyle,
 };
 
 use super::{
     join_tree::{JoinInput, JoinTree, is_volatile},
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
     steps::{JoinSource, JoinStep, Pipeline, ProgramStep, RowCounts, TypedValue},
+    subprogram::{Subprogram, first_rows, parameter_type},
 };
 use crate::{
     compiled_expression::CompiledExpression, context::QueryContext, rules::gives_order,
@@ -31,6 +30,12 @@ use crate::{
 
 /// Number of relations and of choices of a next input after which the compiler gives up.
 const ATTEMPTS_MAX: u32 = 128;
+/// Greatest number of cells of VALUES.
+const CELLS_MAX: usize = 256;
+/// Greatest size of a constant that a program keeps, in bytes.
+const CONSTANT_BYTES_MAX: usize = 64 << 10;
+/// The ids of the compiler's own columns lie between those of the binder and those of the planner.
+const FIRST_COLUMN_ID: u32 = 1 << 31;
 /// The volatile functions that are quick and have no effects, so that a plan can compute them again.
 const HARMLESS_FUNCTIONS: [&str; 3] = ["clock_timestamp", "gen_random_uuid", "random"];
 
@@ -39,19 +44,27 @@ pub(super) type ColumnLayout = [(ColumnId, DataType)];
 
 pub(super) struct ProgramCompiler<'a> {
     ctx: &'a QueryContext,
-    style: TextStyle,
-    parameter_count: usize,
+    pub(super) style: TextStyle,
     attempts_left: u32,
-    pub(super) subqueries: Vec<Pipeline>,
-    pub(super) constants: Vec<CompiledExpression>,
+    added_columns: u32,
+    open: OpenSubprogram,
     pub(super) has_lookups: bool,
+    pub(super) has_operators: bool,
+}
+
+/// The parts of the innermost [`Subprogram`] so far.
+#[derive(Default)]
+struct OpenSubprogram {
+    parameter_count: usize,
+    subqueries: Vec<Pipeline>,
+    constants: Vec<CompiledExpression>,
 }
 
 /// Steps, and the columns of their rows.
 #[derive(Default)]
-struct OpenPipeline {
-    steps: Vec<ProgramStep>,
-    columns: Vec<(ColumnId, DataType)>,
+pub(super) struct OpenPipeline {
+    pub(super) steps: Vec<ProgramStep>,
+    pub(super) columns: Vec<(ColumnId, DataType)>,
 }
 
 /// A way to read the next input of a join.
@@ -73,39 +86,50 @@ enum ExpectedRows {
 }
 
 impl<'a> ProgramCompiler<'a> {
-    pub(super) const fn new(
-        parameter_count: usize,
-        style: TextStyle,
-        ctx: &'a QueryContext,
-    ) -> Self {
+    pub(super) fn new(style: TextStyle, ctx: &'a QueryContext) -> Self {
         Self {
             ctx,
             style,
-            parameter_count,
             attempts_left: ATTEMPTS_MAX,
-            subqueries: Vec::new(),
-            constants: Vec::new(),
+            added_columns: 0,
+            open: OpenSubprogram::default(),
             has_lookups: false,
+            has_operators: false,
         }
     }
 
-    /// Returns the main pipeline of a query, and the types of its result.
-    pub(super) fn compile_query(
+    /// Compiles a relation without outer columns. Returns its `outputs`, or else all its columns.
+    pub(super) fn compile_subprogram(
         &mut self,
-        query: &BoundQuery,
-    ) -> Option<(Pipeline, Vec<DataType>)> {
+        mut relation: Relation,
+        outputs: Option<&[ColumnId]>,
+        parameter_count: usize,
+    ) -> Option<(Subprogram, Vec<(ColumnId, DataType)>)> {
         let mut may_have_effects = |part: &Scalar| match &part.kind {
             ScalarKind::Call(call, _) => {
                 call.volatility == 'v' && !HARMLESS_FUNCTIONS.contains(&call.name)
             }
             kind => matches!(kind, ScalarKind::External(..)),
         };
-        if query.relation.any(&mut may_have_effects) || !has_fit_sources(&query.relation) {
+        if relation.any(&mut may_have_effects) || !has_fit_sources(&relation) {
             return None;
         }
-        let mut relation = query.relation.clone();
-        self.lift_subqueries(&mut relation)?;
-        self.compile(&relation, None)?.close(query.output.iter().map(|column| column.id))
+        let own = OpenSubprogram { parameter_count, ..OpenSubprogram::default() };
+        let outer = std::mem::replace(&mut self.open, own);
+        let main = self.lift_subqueries(&mut relation).and_then(|()| self.compile(&relation, None));
+        let OpenSubprogram { subqueries, constants, .. } = std::mem::replace(&mut self.open, outer);
+        let (main, columns) = main?.close(outputs)?;
+        Some((Subprogram { parameter_count, subqueries, main, constants }, columns))
+    }
+
+    /// Returns the number of the parameters so far, with the values of subqueries.
+    pub(super) const fn next_parameter(&self) -> usize {
+        self.open.parameter_count + self.open.subqueries.len()
+    }
+
+    pub(super) const fn new_column_id(&mut self) -> ColumnId {
+        self.added_columns += 1;
+        ColumnId(FIRST_COLUMN_ID + self.added_columns)
     }
 
     /// Returns a pipeline whose only column is a value of each row of a relation.
@@ -119,7 +143,7 @@ impl<'a> ProgramCompiler<'a> {
         Some(Pipeline { steps, outputs: vec![columns.len()] })
     }
 
-    /// Replaces the subqueries that give one value by parameters, and notes the expressions without columns.
+    /// Replaces the subqueries that give one value for all rows by parameters, and notes the expressions without columns.
     fn lift_subqueries(&mut self, relation: &mut Relation) -> Option<()> {
         let mut lifted = Some(());
         relation.each_scalar_mut(&mut |scalar| {
@@ -138,7 +162,10 @@ impl<'a> ProgramCompiler<'a> {
             lifted = lifted.and_then(|()| self.lift_from(operand))
         });
         let ScalarKind::Subquery(subquery) = &mut scalar.kind else { return lifted };
-        lifted.filter(|()| subquery.relation.outer_columns().is_empty())?;
+        lifted?;
+        if !subquery.relation.outer_columns().is_empty() {
+            return Some(());
+        }
         self.lift_subqueries(&mut subquery.relation)?;
         let (column, rows) = match subquery.kind {
             SubqueryKind::Value(column) => (Some(column), 2),
@@ -146,18 +173,11 @@ impl<'a> ProgramCompiler<'a> {
             SubqueryKind::Quantified { .. } => return Some(()),
             SubqueryKind::Array(_) => return None,
         };
-        let fetch = Scalar {
-            kind: ScalarKind::Constant(ScalarValue::Int64(Some(rows))),
-            pg_type: PgType::INT8,
-        };
-        let input = std::mem::replace(&mut subquery.relation, Relation::OneRow);
-        let first =
-            Limit { input, order: Vec::new(), skip: None, fetch: Some(fetch), with_ties: false };
-        let (pipeline, types) = self.compile_limit(&first)?.close(column)?;
-        let as_parameter = catalog().arrow_type(PgType::of(scalar.pg_type.oid));
-        scalar.kind = ScalarKind::Parameter(self.parameter_count + self.subqueries.len());
-        self.subqueries.push(pipeline);
-        types.iter().all(|own| *own == as_parameter).then_some(())
+        let first = first_rows(std::mem::replace(&mut subquery.relation, Relation::OneRow), rows);
+        let (pipeline, columns) = self.compile(&first, None)?.close(Some(column.as_slice()))?;
+        scalar.kind = ScalarKind::Parameter(self.next_parameter());
+        self.open.subqueries.push(pipeline);
+        columns.iter().all(|(_, own)| *own == parameter_type(scalar)).then_some(())
     }
 
     fn note_constants(&mut self, scalar: &Scalar) {
@@ -168,13 +188,17 @@ impl<'a> ProgramCompiler<'a> {
             return;
         }
         match self.expression(scalar, &[]).filter(|_| !is_volatile(scalar)) {
-            Some(constant) => self.constants.push(constant),
+            Some(constant) => self.open.constants.push(constant),
             None => scalar.each_operand(&mut |operand| self.note_constants(operand)),
         }
     }
 
     /// Compiles a relation, of which perhaps only the rows of a `limit` are needed.
-    fn compile(&mut self, relation: &Relation, limit: Option<&Limit>) -> Option<OpenPipeline> {
+    pub(super) fn compile(
+        &mut self,
+        relation: &Relation,
+        limit: Option<&Limit>,
+    ) -> Option<OpenPipeline> {
         self.attempts_left = self.attempts_left.checked_sub(1)?;
         match relation {
             Relation::Limit(limit) => self.compile_limit(limit),
@@ -184,17 +208,55 @@ impl<'a> ProgramCompiler<'a> {
                     .try_for_each(|(id, value)| self.add_column(&mut pipeline, *id, value))?;
                 Some(pipeline)
             }
-            _ => self.compile_joins(JoinTree::of(relation)?, limit),
+            Relation::OneRow | Relation::Table(_) | Relation::Filter { .. } | Relation::Join(_) => {
+                self.compile_joins(JoinTree::of(relation)?, limit)
+            }
+            Relation::Values { rows, columns } => {
+                self.compile_listed(rows, columns.iter().map(|(id, _)| *id))
+            }
+            Relation::Shared { definition, columns } => {
+                let (own, defined): (Vec<_>, Vec<_>) = columns.iter().copied().unzip();
+                let (program, columns) =
+                    self.compile_per_row(definition.relation.clone(), Some(&defined), &[])?;
+                let columns = own.into_iter().zip(columns).map(|(id, (_, own))| (id, own));
+                Some(OpenPipeline::of(JoinSource::PerRow(program), columns.collect()))
+            }
+            Relation::Aggregate(_)
+            | Relation::Window { .. }
+            | Relation::Expand(_)
+            | Relation::FirstOfEach { .. }
+            | Relation::SetOperation(_) => self.compile_operator(relation),
+            Relation::GapFill(_) | Relation::Recursive(_) | Relation::LastStep { .. } => None,
         }
+    }
+
+    fn compile_listed(
+        &self,
+        rows: &[Vec<Scalar>],
+        ids: impl Iterator<Item = ColumnId>,
+    ) -> Option<OpenPipeline> {
+        (rows.iter().flatten().count() <= CELLS_MAX).then_some(())?;
+        let (mut cells, mut columns) = (Vec::new(), Vec::new());
+        for (at, id) in ids.enumerate() {
+            let column = rows.iter().map(|row| self.expression(row.get(at)?, &[]));
+            let column: Vec<_> = column.collect::<Option<_>>()?;
+            columns.push((id, column.first()?.data_type().ok()?));
+            cells.push(column);
+        }
+        Some(OpenPipeline::of(JoinSource::Listed(rows.len(), cells), columns))
     }
 
     fn compile_limit(&mut self, limit: &Limit) -> Option<OpenPipeline> {
         let mut pipeline = self.compile(&limit.input, Some(limit)).filter(|_| !limit.with_ties)?;
+        let mut order = limit.order.clone();
+        for key in &mut order {
+            self.attach_subqueries(&mut pipeline, &mut key.expression)?;
+        }
         let key = |SortKey { expression, descending, nulls_first }: &SortKey| {
             let options = SortOptions { descending: *descending, nulls_first: *nulls_first };
             Some((self.typed_value(expression, &pipeline.columns)?, options))
         };
-        let order = limit.order.iter().map(key).collect::<Option<_>>()?;
+        let order = order.iter().map(key).collect::<Option<_>>()?;
         pipeline.steps.push(ProgramStep::Limit(order, self.counts_of(limit)?));
         Some(pipeline)
     }
@@ -235,11 +297,17 @@ impl<'a> ProgramCompiler<'a> {
     }
 
     /// Adds the conditions and the computed columns whose columns are there, each condition as early as possible.
-    fn apply_ready(&self, pipeline: &mut OpenPipeline, tree: &mut JoinTree<'_>) -> Option<()> {
+    fn apply_ready(&mut self, pipeline: &mut OpenPipeline, tree: &mut JoinTree<'_>) -> Option<()> {
         loop {
             let known: BTreeSet<ColumnId> = pipeline.columns.iter().map(|(id, _)| *id).collect();
             let is_ready = |scalar: &Scalar| scalar.outer_columns().is_subset(&known);
-            for condition in tree.conditions.extract_if(.., |own| is_ready(own)) {
+            let mut ready: Vec<_> = tree.conditions.extract_if(.., |own| is_ready(own)).collect();
+            // Subqueries run for as few rows as possible.
+            ready.sort_by_key(|own| {
+                own.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)))
+            });
+            for mut condition in ready {
+                self.attach_subqueries(pipeline, &mut condition)?;
                 pipeline
                     .steps
                     .push(ProgramStep::Filter(self.expression(&condition, &pipeline.columns)?));
@@ -275,11 +343,16 @@ impl<'a> ProgramCompiler<'a> {
                     JoinChoice::new(source, positions, layout_of(scan), conditions)
                 }
             },
-            nested => {
-                let OpenPipeline { steps, columns } = self.compile(nested, None)?;
+            lateral if !lateral.outer_columns().is_empty() => {
+                let (program, columns) = self.compile_per_row(lateral.clone(), None, earlier)?;
                 let all = Vec::from_iter(0..columns.len());
-                let source = JoinSource::Nested(Pipeline { steps, outputs: all.clone() });
-                JoinChoice::new(source, all, columns, conditions)
+                let choice = JoinChoice::new(JoinSource::PerRow(program), all, columns, conditions);
+                JoinChoice { size: ExpectedRows::RangeOfKeys, ..choice }
+            }
+            nested => {
+                let (pipeline, columns) = self.compile(nested, None)?.close(None)?;
+                let all = pipeline.outputs.clone();
+                JoinChoice::new(JoinSource::Nested(pipeline), all, columns, conditions)
             }
         };
         for (id, value) in input.computed {
@@ -347,16 +420,26 @@ impl<'a> ProgramCompiler<'a> {
         Some(JoinChoice { size, ..choice })
     }
 
-    fn add_column(&self, pipeline: &mut OpenPipeline, id: ColumnId, value: &Scalar) -> Option<()> {
-        let value = self.expression(value, &pipeline.columns)?;
+    pub(super) fn add_column(
+        &mut self,
+        pipeline: &mut OpenPipeline,
+        id: ColumnId,
+        value: &Scalar,
+    ) -> Option<()> {
+        let mut value = value.clone();
+        self.attach_subqueries(pipeline, &mut value)?;
+        let value = self.expression(&value, &pipeline.columns)?;
         pipeline.columns.push((id, value.data_type().ok()?));
         pipeline.steps.push(ProgramStep::Compute(value));
         Some(())
     }
 
     pub(super) fn open(&self, scalar: &Scalar, columns: &ColumnLayout) -> Option<OpenExpression> {
-        OpenExpression::over(scalar, columns, self.style, Arc::clone(self.ctx.config().options()))
-            .ok()?
+        let options = Arc::clone(self.ctx.config().options());
+        let open = OpenExpression::over(scalar, columns, self.style, options).ok()??;
+        let is_large =
+            |part: &Expr| part.as_literal().is_some_and(|own| own.size() > CONSTANT_BYTES_MAX);
+        (!open.expr.exists(|part| Ok(is_large(part))).ok()?).then_some(open)
     }
 
     pub(super) fn expression(
@@ -377,12 +460,25 @@ impl<'a> ProgramCompiler<'a> {
 }
 
 impl OpenPipeline {
-    /// Returns the pipeline with these result columns, and their types.
-    fn close(self, ids: impl IntoIterator<Item = ColumnId>) -> Option<(Pipeline, Vec<DataType>)> {
-        let find = |id| self.columns.iter().enumerate().find(|(_, (known, _))| *known == id);
-        let found = ids.into_iter().map(|id| find(id).map(|(at, (_, own))| (at, own.clone())));
-        let (outputs, types) = found.collect::<Option<(Vec<_>, Vec<_>)>>()?;
-        Some((Pipeline { steps: self.steps, outputs }, types))
+    /// Creates a pipeline that returns the rows of a source.
+    pub(super) fn of(source: JoinSource, columns: Vec<(ColumnId, DataType)>) -> Self {
+        let all = Vec::from_iter(0..columns.len());
+        let JoinChoice { step, columns, .. } = JoinChoice::new(source, all, columns, &[]);
+        Self { steps: vec![ProgramStep::Join(Box::new(step))], columns }
+    }
+
+    /// Returns the pipeline with these result columns, or else with all.
+    pub(super) fn close(
+        self,
+        ids: Option<&[ColumnId]>,
+    ) -> Option<(Pipeline, Vec<(ColumnId, DataType)>)> {
+        let all = || self.columns.iter().cloned().enumerate();
+        let find = |id: &ColumnId| all().find(|(_, (known, _))| known == id);
+        let (outputs, columns) = match ids {
+            Some(ids) => ids.iter().map(find).collect::<Option<_>>()?,
+            None => all().collect(),
+        };
+        Some((Pipeline { steps: self.steps, outputs }, columns))
     }
 }
 
@@ -404,16 +500,14 @@ impl JoinChoice {
     }
 }
 
-/// Returns true if a relation and its subqueries consist of steps over ordinary tables and [`RowsTable`]s.
+/// Returns true if a relation and its subqueries scan only ordinary tables and [`RowsTable`]s.
 fn has_fit_sources(relation: &Relation) -> bool {
     let mut is_fit = match relation {
         Relation::Table(scan) => match StoredTable::of_source(&scan.table.source) {
             Some(table) => table.table().hypertable().is_none(),
             None => source_as_provider(&scan.table.source).is_ok_and(|own| own.is::<RowsTable>()),
         },
-        Relation::OneRow | Relation::Map { .. } | Relation::Filter { .. } => true,
-        Relation::Join(_) | Relation::Limit(_) => true,
-        _ => false,
+        _ => true,
     };
     relation.each_scalar(&mut |scalar| {
         scalar

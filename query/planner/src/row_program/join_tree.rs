@@ -22,14 +22,14 @@ pub(super) struct JoinTree<'a> {
 
 pub(super) struct JoinInput<'a> {
     pub(super) relation: &'a Relation,
-    /// Volatile columns that each row of a table gets before it is joined.
+    /// Columns that each row of a table gets before it is joined.
     pub(super) computed: &'a [(ColumnId, Scalar)],
     /// The conditions of a left join.
     pub(super) left_conditions: Option<Vec<Scalar>>,
 }
 
 impl<'a> JoinTree<'a> {
-    /// Returns `None` if a condition is volatile, or if the relation has a join of another form.
+    /// Returns `None` if a condition is volatile, or if the relation has a full join.
     pub(super) fn of(relation: &'a Relation) -> Option<Self> {
         let mut tree = Self::default();
         tree.add(relation)?;
@@ -57,30 +57,41 @@ impl<'a> JoinTree<'a> {
             Relation::Map { input, add } if matches!(**input, Relation::Table(_)) => {
                 self.inputs.push(JoinInput { relation: input, computed: add, ..whole });
             }
-            Relation::Join(join) if join.kind == JoinKind::Inner => {
-                self.add(&join.left)?;
-                self.add(&join.right)?;
-                self.conditions.extend(self.split(&join.conditions)?);
-            }
-            Relation::Join(join) if join.kind == JoinKind::Left => {
-                self.add(&join.left)?;
-                let mut conditions = self.split(&join.conditions)?;
-                let mut relation = &join.right;
-                if let Relation::Filter { input, conditions: own } = relation {
-                    conditions.extend(self.split(own)?);
-                    relation = input;
+            Relation::Join(join) => match join.kind {
+                JoinKind::Inner => {
+                    self.add(&join.left)?;
+                    self.add(&join.right)?;
+                    self.conditions.extend(self.split(&join.conditions)?);
                 }
-                self.inputs.push(JoinInput {
-                    relation,
-                    left_conditions: Some(conditions),
-                    ..whole
-                });
-            }
-            Relation::Table(_) | Relation::Map { .. } | Relation::Limit(_) => {
-                self.inputs.push(whole)
-            }
-            _ => return None,
+                JoinKind::Left => self.add_left_join(&join.left, &join.right, &join.conditions)?,
+                JoinKind::Right => self.add_left_join(&join.right, &join.left, &join.conditions)?,
+                JoinKind::Full => return None,
+            },
+            _ => self.inputs.push(whole),
         }
+        Some(())
+    }
+
+    fn add_left_join(
+        &mut self,
+        left: &'a Relation,
+        mut relation: &'a Relation,
+        conditions: &[Scalar],
+    ) -> Option<()> {
+        self.add(left)?;
+        let (mut conditions, mut computed) = (self.split(conditions)?, [].as_slice());
+        if let Relation::Filter { input, conditions: own } = relation {
+            conditions.extend(self.split(own)?);
+            relation = input;
+        }
+        if let Relation::Map { input, add } = relation
+            && matches!(**input, Relation::Table(_))
+            && relation.outer_columns().is_empty()
+        {
+            relation = input;
+            computed = add;
+        }
+        self.inputs.push(JoinInput { relation, computed, left_conditions: Some(conditions) });
         Some(())
     }
 

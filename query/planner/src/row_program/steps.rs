@@ -7,7 +7,7 @@ use arrow::{
         Array as _, ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array,
         new_empty_array, new_null_array,
     },
-    compute::{SortColumn, SortOptions, concat_batches, filter, lexsort_to_indices, take},
+    compute::{SortColumn, SortOptions, concat, concat_batches, filter, lexsort_to_indices, take},
     datatypes::Int64Type,
 };
 use datafusion::catalog::TableProvider;
@@ -19,15 +19,22 @@ use hypertide_sql::{
     binder::RowsTable, functions::call::comparison_keys, pg_types::pg_type::PgType,
 };
 
-use super::key_tests::KeyTest;
+use super::{
+    key_tests::KeyTest,
+    operator::OperatorStep,
+    subprogram::{PerRowProgram, SubqueryStep},
+};
 use crate::{
     compiled_expression::{CompiledExpression, ExecutionValues},
     context::QueryContext,
     table_lookup::{TableLookup, check_count, key_values, needs_plan},
 };
 
-/// Greatest number of pairs of rows that a join tests.
+/// Greatest number of pairs of rows that a join tests, and of the rows of an operator.
 const PAIRS_MAX: usize = 4 * LOOKUP_ROWS_MAX;
+
+/// Positions of an earlier row, and of its partner in a join if it has one.
+pub(super) type RowPair = (u32, Option<u32>);
 
 /// Steps that begin with one row without columns.
 #[derive(Debug)]
@@ -44,6 +51,7 @@ pub(super) enum ProgramStep {
     Filter(CompiledExpression),
     /// Adds a column.
     Compute(CompiledExpression),
+    Subquery(Box<SubqueryStep>),
     Limit(Vec<(TypedValue, SortOptions)>, Box<RowCounts>),
 }
 
@@ -66,7 +74,11 @@ pub(super) enum JoinSource {
     Stored(Box<TableLookup>, Vec<KeyTest>, Option<Box<RowCounts>>),
     /// A [`RowsTable`].
     Given(Arc<dyn TableProvider>),
+    /// VALUES with this number of rows, by columns.
+    Listed(usize, Vec<Vec<CompiledExpression>>),
     Nested(Pipeline),
+    PerRow(PerRowProgram),
+    Operator(OperatorStep),
 }
 
 /// An expression whose values are compared.
@@ -94,7 +106,7 @@ pub(super) struct ProgramRows {
 #[derive(Clone, Copy)]
 pub(super) struct ProgramRun<'a> {
     pub(super) execution: ExecutionValues<'a>,
-    pub(super) ctx: &'a QueryContext,
+    pub(super) ctx: Option<&'a QueryContext>,
 }
 
 impl Pipeline {
@@ -115,6 +127,7 @@ impl Pipeline {
                         let values = run.evaluate(value, &rows).await?;
                         rows.columns.push(values);
                     }
+                    ProgramStep::Subquery(step) => Box::pin(step.add_to(&mut rows, run)).await?,
                     ProgramStep::Limit(order, counts) => {
                         rows = Box::pin(limit_rows(rows, order, counts, run)).await?;
                     }
@@ -127,7 +140,8 @@ impl Pipeline {
 
 impl JoinStep {
     async fn run(&self, earlier: &ProgramRows, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
-        let mut found = self.source.read(earlier, run).await?.project(&self.columns);
+        let (found, pairs) = self.source.read(earlier, run).await?;
+        let mut found = found.project(&self.columns);
         for value in &self.computed {
             let values = run.evaluate(value, &found).await?;
             found.columns.push(values);
@@ -135,7 +149,10 @@ impl JoinStep {
         if earlier.count == 1 && earlier.columns.is_empty() && self.left_conditions.is_none() {
             return Ok(found);
         }
-        let mut pairs = self.find_pairs(earlier, &found, run).await?;
+        let mut pairs = match pairs {
+            Some(pairs) => pairs,
+            None => self.find_pairs(earlier, &found, run).await?,
+        };
         if let Some(conditions) = &self.left_conditions {
             for condition in conditions {
                 let passed = run.test(condition, &earlier.join(&found, &pairs)?).await?;
@@ -156,7 +173,7 @@ impl JoinStep {
         earlier: &ProgramRows,
         found: &ProgramRows,
         run: ProgramRun<'_>,
-    ) -> Result<Vec<(u32, Option<u32>)>, Error> {
+    ) -> Result<Vec<RowPair>, Error> {
         // Without keys, all rows count as equal.
         let (mut own, mut others) =
             (vec![Some(Vec::new()); earlier.count], vec![Some(Vec::new()); found.count]);
@@ -175,18 +192,20 @@ impl JoinStep {
         for (key, row) in own.into_iter().zip(0..) {
             let partners = key.and_then(|key| partners.get(&key)).into_iter().flatten();
             pairs.extend(partners.map(|other| (row, Some(*other))));
-            if pairs.len() > PAIRS_MAX {
-                return Err(needs_plan("a join has too many rows"));
-            }
+            check_pairs(pairs.len())?;
         }
         Ok(pairs)
     }
 }
 
 impl JoinSource {
-    /// Returns at least the rows that may match one of the `earlier` ones.
-    async fn read(&self, earlier: &ProgramRows, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
-        match self {
+    /// Returns at least the rows that may match one of the `earlier` ones, and the pairs if the source knows them.
+    async fn read(
+        &self,
+        earlier: &ProgramRows,
+        run: ProgramRun<'_>,
+    ) -> Result<(ProgramRows, Option<Vec<RowPair>>), Error> {
+        let rows = match self {
             Self::Stored(lookup, tests, counts) => {
                 let mut wanted = WantedRows::default();
                 for test in tests {
@@ -199,17 +218,34 @@ impl JoinSource {
                     wanted.first = fetch.map(|fetch| fetch.saturating_add(skip));
                     wanted.first.take_if(|first| *first > LOOKUP_ROWS_MAX);
                 }
-                Ok(Box::pin(lookup.fetch(wanted, run.ctx)).await?.into())
+                Box::pin(lookup.fetch(wanted, run.context()?)).await?.into()
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");
                 let rows =
                     table.rows_in_memory().ok_or_else(|| needs_plan("the rows are in a file"))?;
                 check_count(rows.iter().map(RecordBatch::num_rows).sum())?;
-                Ok(concat_batches(&table.columns(), &rows)?.into())
+                concat_batches(&table.columns(), &rows)?.into()
             }
-            Self::Nested(pipeline) => pipeline.run(run).await,
-        }
+            Self::Listed(count, cells) => {
+                let mut columns = Vec::with_capacity(cells.len());
+                for column in cells {
+                    let mut values = Vec::with_capacity(*count);
+                    for cell in column {
+                        values.push(run.evaluate(cell, &ProgramRows::ONE).await?);
+                    }
+                    columns.push(concat(&values.iter().map(AsRef::as_ref).collect::<Vec<_>>())?);
+                }
+                ProgramRows { count: *count, columns }
+            }
+            Self::Nested(pipeline) => pipeline.run(run).await?,
+            Self::Operator(operator) => Box::pin(operator.run(run)).await?,
+            Self::PerRow(program) => {
+                let (rows, pairs) = Box::pin(program.join(earlier, run)).await?;
+                return Ok((rows, Some(pairs)));
+            }
+        };
+        Ok((rows, None))
     }
 }
 
@@ -258,6 +294,10 @@ async fn limit_rows(
 }
 
 impl ProgramRun<'_> {
+    pub(super) fn context(&self) -> Result<&QueryContext, Error> {
+        self.ctx.ok_or_else(|| needs_plan("the statement has no snapshot"))
+    }
+
     pub(super) async fn evaluate(
         &self,
         expression: &CompiledExpression,
@@ -292,7 +332,7 @@ impl ProgramRows {
     /// One row without columns.
     pub(super) const ONE: Self = Self { count: 1, columns: Vec::new() };
 
-    fn project(&self, positions: &[usize]) -> Self {
+    pub(super) fn project(&self, positions: &[usize]) -> Self {
         let column =
             |at: &usize| Arc::clone(self.columns.get(*at).expect("it is a column's position"));
         Self { count: self.count, columns: positions.iter().map(column).collect() }
@@ -312,7 +352,7 @@ impl ProgramRows {
         Ok(self.columns.iter().map(column).collect::<Result<_, _>>()?)
     }
 
-    fn join(&self, other: &Self, pairs: &[(u32, Option<u32>)]) -> Result<Self, Error> {
+    fn join(&self, other: &Self, pairs: &[RowPair]) -> Result<Self, Error> {
         let mut columns =
             self.take(&UInt32Array::from_iter_values(pairs.iter().map(|(own, _)| *own)))?;
         columns.extend(other.take(&pairs.iter().map(|(_, other)| *other).collect())?);
@@ -325,6 +365,11 @@ impl From<RecordBatch> for ProgramRows {
         let (_, columns, count) = rows.into_parts();
         Self { count, columns }
     }
+}
+
+/// Fails for more rows than a step may return.
+pub(super) fn check_pairs(count: usize) -> Result<(), Error> {
+    if count <= PAIRS_MAX { Ok(()) } else { Err(needs_plan("a step has too many rows")) }
 }
 
 /// Returns bytes that are equal for equal keys of one type.

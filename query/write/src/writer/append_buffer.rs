@@ -161,9 +161,10 @@ impl Writer {
         Ok(true)
     }
 
-    /// Returns true if the buffer has rows with unique keys of a table, and no rows without.
-    pub fn buffers_keys_of(&self, table: TableId) -> bool {
-        self.buffer.has_rows_of(table) && self.buffer.has_only_reserved_rows()
+    /// Returns true if [`Writer::find_buffered`] searches all buffered rows of a table, since they have its present columns.
+    pub fn can_search_buffer(&self, table: &Table) -> bool {
+        let mut tables = self.buffer.appends.iter().map(|append| &append.table);
+        tables.all(|own| own.id != table.id || own.version == table.version)
     }
 
     /// Finds the buffered row in which the columns at some positions have these values.

@@ -8,6 +8,7 @@ mod attempts;
 mod lost_attempts;
 mod new_keys;
 mod row_wait;
+mod taken_row;
 
 use std::{
     sync::Arc,

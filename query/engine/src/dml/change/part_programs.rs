@@ -5,16 +5,19 @@ use std::sync::Arc;
 use hypertide_planner::row_program::RowProgram;
 use hypertide_sql::{
     binder::{
-        statement::{Action, BoundChange, BoundStatement, Part},
-        tree::{BoundQuery, ScalarKind},
+        statement::{Action, BoundChange, BoundStatement, LockingQuery, Part},
+        tree::{BoundQuery, Relation, ScalarKind},
     },
     pg_types::pg_type::PgType,
 };
 
 use super::table_of;
 use crate::{
-    dml::update_delete::{group_commit, matched_rows::columns_to_delete_by},
-    session::{Frame, statement_cache::changes::PartPrograms},
+    dml::update_delete::{matched_rows::columns_to_delete_by, point_program},
+    session::{
+        Frame, point_changes::RowKey, resolve_table::find_lockable,
+        statement_cache::changes::PartPrograms,
+    },
 };
 
 /// Returns the programs of each part.
@@ -29,6 +32,7 @@ pub(crate) fn compile_parts(frame: &Frame, bound: &BoundStatement) -> Vec<PartPr
             let with_count = [parameters.as_slice(), &[PgType::INT8]].concat();
             PartPrograms {
                 source: compile(frame, &candidates, &with_count),
+                locked_key: compile_locked_key(frame, query, &candidates.relation),
                 ..PartPrograms::default()
             }
         }
@@ -56,14 +60,26 @@ fn compile_change(
         Action::Update(rows) | Action::Delete(rows) => {
             compile(frame, &rows.rows(&columns), parameters)
         }
-        Action::Merge(_) => None,
+        Action::Merge(merged) => compile(frame, &merged.query, parameters),
     };
     Some(PartPrograms {
         source,
         columns,
         returning: change.returning.as_ref().and_then(|own| compile(frame, &own.query, parameters)),
-        point: group_commit::compile(frame, &table, change).map(Arc::new),
+        point: point_program::compile(frame, &table, change).map(Arc::new),
+        locked_key: None,
     })
+}
+
+fn compile_locked_key(
+    frame: &Frame,
+    query: &LockingQuery,
+    candidates: &Relation,
+) -> Option<RowKey> {
+    let ([locked], Relation::Limit(limit)) = (query.tables.as_slice(), candidates) else {
+        return None;
+    };
+    point_program::compile_key(frame, &find_lockable(frame, &locked.table).ok()?, &limit.input)
 }
 
 fn compile(frame: &Frame, query: &BoundQuery, parameters: &[PgType]) -> Option<RowProgram> {

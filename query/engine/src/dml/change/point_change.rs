@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use datafusion::common::ScalarValue;
+use hypertide_distributed::Snapshot;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::Part;
 use hypertide_write::waits::LockTarget;
@@ -13,7 +14,10 @@ use tokio::sync::watch;
 use super::{check_rights, part_programs::compile_parts, table_of};
 use crate::{
     Prepared, Session,
-    dml::update_delete::group_commit::{self, ChangedRow},
+    dml::update_delete::{
+        group_commit,
+        point_program::{ChangedRow, change_row, compute_key, key_positions},
+    },
     session::{
         Frame,
         point_changes::{PointOutcome, PointPlan},
@@ -42,7 +46,8 @@ pub(super) async fn run_in_group(
         let snapshot = session.near_snapshot();
         let frame = session.frame_of(snapshot)?;
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
-        let Some(plan) = plan(session, &frame, ast, prepared, values).await else { break };
+        let plan = plan(session, &frame, ast, prepared, values).await;
+        let Some(plan) = plan.filter(|own| own.program.is_plain) else { break };
         let row = (plan.table.id, plan.key.clone());
         if let Some(statements) = session.engine.lone_rows.lone_statements(&row) {
             let ended = tokio::time::timeout(REGROUP_PATIENCE, statements.closed());
@@ -72,28 +77,44 @@ pub(super) async fn run_in_group(
     Ok(None)
 }
 
-/// Updates a row that the block has inserted and not yet sent, without a message. Returns the number of changed rows; `None` if the
-/// statement had no effect and must run as usual, which also reports its errors.
-pub(super) async fn update_buffered(
+/// Returns the snapshot for an UPDATE or DELETE in a block. Buffered rows stay unsent if the statement reads none of them.
+///
+/// Returns `None` if the statement is done, since it has updated one of these rows without a message.
+pub(super) async fn begin_beside_buffer(
     session: &mut Session,
     ast: &Ast,
     prepared: &Prepared,
     values: &[ScalarValue],
-) -> Result<Option<u64>, Error> {
+) -> Result<Option<Snapshot>, Error> {
     let snapshot = session.snapshot_for_keys().await?;
-    let frame = session.frame_of(snapshot)?;
-    let Some(plan) = plan(session, &frame, ast, prepared, values).await else { return Ok(None) };
-    let Some(writer) = session.block.writer() else { return Ok(None) };
-    let key: Vec<_> =
-        group_commit::key_positions(&plan.table).into_iter().zip(plan.key.clone()).collect();
-    let Ok(Some(old)) = writer.find_buffered(&plan.table, &key) else { return Ok(None) };
-    let Ok(ChangedRow::Updated(new)) = group_commit::change_row(&frame, &plan, &old.row) else {
-        return Ok(None);
+    let Some(writer) = session.block.writer().filter(|own| !own.is_readable_in(&snapshot.image))
+    else {
+        return Ok(Some(snapshot));
     };
-    let mut writer = session.take_writer()?;
-    let is_replaced = writer.replace_buffered(&old, &new)?;
-    session.end_write(writer, 1, None).await?;
-    Ok(is_replaced.then_some(1))
+    let frame = session.frame_of(snapshot.clone())?;
+    let plan = plan(session, &frame, ast, prepared, values).await;
+    if let Some(plan) = plan.filter(|own| writer.can_search_buffer(&own.table)) {
+        let key: Vec<_> = key_positions(&plan.table).into_iter().zip(plan.key.clone()).collect();
+        // A function in a rule may read any row.
+        let may_call = plan.table.columns.has_row_expressions()
+            && snapshot.image.catalog.routines().next().is_some();
+        // After an error, the statement meets it again.
+        match writer.find_buffered(&plan.table, &key) {
+            Ok(None) if !may_call => return Ok(Some(snapshot)),
+            Ok(Some(old)) if plan.program.is_plain && !writer.row_moves.watches(&plan.table) => {
+                if let Ok(ChangedRow::Updated(new)) = change_row(&frame, &plan, &old.row) {
+                    let mut writer = session.take_writer()?;
+                    let is_replaced = writer.replace_buffered(&old, &new)?;
+                    session.end_write(writer, 1, None).await?;
+                    if is_replaced {
+                        return Ok(None);
+                    }
+                }
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    session.snapshot_with_own_rows(snapshot.image).await.map(Some)
 }
 
 /// Returns the program of a statement with its row.
@@ -114,6 +135,6 @@ async fn plan(
     loan.give_back(compiled);
     let (program, table) = point?;
     let values = loan.literals.unwrap_or_else(|| values.to_vec());
-    let key = group_commit::compute_key(&table, &program, &frame.execution(&values)).await?;
+    let key = compute_key(&table, &program.key, &frame.execution(&values)).await?;
     Some(PointPlan { table, key, values, program })
 }

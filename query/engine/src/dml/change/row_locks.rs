@@ -27,7 +27,7 @@ use hypertide_sql::{
     binder::statement::{LockedTable, LockingQuery},
     parser::locking_clause::WaitPolicy,
 };
-use hypertide_storage::{Tombstone, batch::bytes_of};
+use hypertide_storage::{Tombstone, TombstoneRole, batch::bytes_of};
 use hypertide_write::{
     kept_rows::KeptRows,
     locks::SessionLocks,
@@ -37,11 +37,14 @@ use hypertide_write::{
 };
 
 use super::{
-    PartResult, RunningStatement, newer_rows::compare_matches, parent_keys::ParentKeys,
-    skip_locked::FreeRowSearch,
+    PartResult, RunningStatement, TableChange, newer_rows::compare_matches,
+    parent_keys::ParentKeys, skip_locked::FreeRowSearch,
 };
 use crate::{
-    dml::update_delete::tombstones::{FEW_PLACES_MAX, place_rule},
+    dml::update_delete::{
+        taken_row::read_and_take,
+        tombstones::{FEW_PLACES_MAX, place_rule},
+    },
     session::{Frame, resolve_table::find_lockable},
 };
 
@@ -72,6 +75,8 @@ pub(super) struct RowPlaces {
     pub(super) places: Places,
     /// For each row, all generations of its chunk.
     chunks: Vec<Arc<[Chunk]>>,
+    /// True if the writer holds them already.
+    is_locked: bool,
 }
 
 /// Takes the table locks of a query. Returns true if it had to wait, so that the tables may have changed.
@@ -112,9 +117,16 @@ impl RunningStatement<'_> {
         read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
             let with_count = [self.values, &[ScalarValue::Int64(read)]].concat();
-            let (schema, candidates) =
-                self.collect_source(&with_count, || query.first_candidates(read)).await?;
-            let choices = self.choose_rows(writer, query, &candidates, needed).await?;
+            let reading = async {
+                let found =
+                    self.collect_source(&with_count, || query.first_candidates(read)).await?;
+                Ok((found.1.count(), found))
+            };
+            let ((schema, candidates), is_locked) =
+                Box::pin(self.lock_beside(writer, query, reading)).await?;
+            let mut choices = self.choose_rows(writer, query, &candidates, needed).await?;
+            let tables = choices.iter_mut().filter_map(|choice| choice.places.as_mut()).flatten();
+            tables.for_each(|table| table.is_locked = is_locked);
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
             match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)
             {
@@ -133,6 +145,27 @@ impl RunningStatement<'_> {
         }
         let returned = returned?;
         Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
+    }
+
+    /// Awaits the candidates, which come with their number. Also returns true if it has locked the only one meanwhile.
+    async fn lock_beside<T: Send>(
+        &self,
+        writer: &mut Writer,
+        query: &LockingQuery,
+        reading: impl Future<Output = Result<(usize, T), Error>> + Send,
+    ) -> Result<(T, bool), Error> {
+        let key = self.programs.and_then(|own| own.locked_key.as_ref());
+        let is_plain = matches!(query.plain_counts(self.values), Some([None, None | Some(1..)]));
+        let (Some(key), [locked @ LockedTable { policy: WaitPolicy::Wait, .. }], true) =
+            (key, query.tables.as_slice(), is_plain && writer.is_in_block())
+        else {
+            return Ok((reading.await?.1, false));
+        };
+        let table = Arc::new(find_lockable(self.frame, &locked.table)?);
+        let change = TableChange::new(self.frame, table, self.values);
+        let role = TombstoneRole::Lock(locked.strength);
+        let (rows, chunk) = read_and_take(&change, writer, key, role, reading).await?;
+        Ok((rows, chunk.is_some()))
     }
 
     /// Locks the chosen rows, and returns all but the first `skip`.
@@ -173,8 +206,10 @@ impl RunningStatement<'_> {
             if locks_chunks {
                 table.places.widen();
             }
-            let locks = table.build_locks(chosen, self.frame.snapshot.csn);
-            writer.replace(&table.table, locks, &[], self.deadline).await?;
+            if !table.is_locked {
+                let locks = table.build_locks(chosen, self.frame.snapshot.csn);
+                writer.replace(&table.table, locks, &[], self.deadline).await?;
+            }
             table.parent_keys.lock(writer, &table.table, chosen, table.policy).await?;
         }
         Ok(())
@@ -273,6 +308,7 @@ async fn claim_chunks(
             policy: WaitPolicy::Skip,
             parent_keys: ParentKeys::default(),
             places: Places::default(),
+            is_locked: false,
             chunks: distinct.into_values().map(|chunk| Arc::from([chunk.clone()])).collect(),
         }];
         let search = FreeRowSearch { frame, tables: &whole };
@@ -315,7 +351,7 @@ async fn find_places(
                 places.widen();
             }
             let parent_keys = ParentKeys::of(&image.catalog, &table, strength, &keys)?;
-            Ok(RowPlaces { table, strength, policy, parent_keys, places, chunks })
+            Ok(RowPlaces { table, strength, policy, parent_keys, places, chunks, is_locked: false })
         });
         tables.push(found.await?);
     }

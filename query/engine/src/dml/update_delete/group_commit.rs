@@ -20,11 +20,7 @@ mod tests;
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
-use arrow::{
-    array::{ArrayRef, RecordBatch},
-    compute::{cast, concat_batches},
-    datatypes::DataType,
-};
+use arrow::{array::RecordBatch, compute::concat_batches};
 use datafusion::{
     common::{Column, ScalarValue, TableReference},
     execution::SendableRecordBatchStream,
@@ -32,40 +28,29 @@ use datafusion::{
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::{
-    compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
-    query_task,
-    reusable_query::single_batch,
-    row_program::fixed_value,
-    stored_table::StoredTable,
-};
+use hypertide_planner::{query_task, reusable_query::single_batch, stored_table::StoredTable};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, metrics};
-use hypertide_sql::{
-    binder::{
-        statement::{Action, BoundChange},
-        tree::Relation,
-    },
-    functions::{call::key_kernel, io::relabeled},
-    pg_types::pg_type::PgType,
-};
+use hypertide_sql::pg_types::pg_type::PgType;
 use hypertide_write::{
     commit_guard::CommitGuard,
     group_queues::{GroupTurn, GroupedCommit},
-    row_checks::check_rows,
     writer::{Committed, Writer},
 };
 use tokio::sync::oneshot;
 
-use super::{matched_rows::Matched, new_versions, tombstones};
+use super::{
+    matched_rows::Matched,
+    point_program::{ChangedRow, change_row, key_positions},
+    tombstones,
+};
 use crate::{
-    dml::unique_keys::{self, TableKeys},
+    dml::unique_keys::TableKeys,
     session::{
         Frame,
-        point_changes::{PointChange, PointOutcome, PointPlan, PointProgram},
+        point_changes::{PointChange, PointOutcome, PointPlan},
         write_needs::WriteNeeds,
     },
-    triggers::PlannedEvents,
 };
 
 /// Attempts of a group before its statements run alone.
@@ -75,89 +60,11 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
-/// Returns true if changes of a table may commit in groups. [`compile`] excludes those that concern a foreign key or a trigger.
+/// Returns true if changes of a table may commit in groups. A [plain](crate::session::point_changes::PointProgram::is_plain) one concerns no foreign key and no trigger.
 pub(crate) fn takes_table(table: &Table) -> bool {
     let WriteNeeds { routing, row_rules, triggers: _, unique_keys: _, foreign_keys: _ } =
         WriteNeeds::of(table);
     !routing && !row_rules && table.columns.keys.iter().any(|key| key.primary)
-}
-
-/// Compiles a change for groups; `None` unless it has the form for that.
-pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Option<PointProgram> {
-    let (matching, assigned) = match &change.action {
-        Action::Update(rows)
-            if !unique_keys::sets_key(table, &rows.assigned)
-                && !sets_foreign_key(table, &rows.assigned) =>
-        {
-            (rows, Some(rows.assigned.clone()))
-        }
-        Action::Delete(rows) if !table.is_referenced() => (rows, None),
-        _ => return None,
-    };
-    if !takes_table(table)
-        || matching.counts_identical
-        || change.returning.is_some()
-        || PlannedEvents::of(&change.action).may_fire(table)
-    {
-        return None;
-    }
-    let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
-    let filtered = match &query.relation {
-        Relation::Map { input, .. } => input,
-        other => other,
-    };
-    let Relation::Filter { conditions, .. } = filtered else { return None };
-    let style = frame.text_style();
-    let key = key_positions(table).into_iter().map(|at| {
-        let column = query.output.get(at).expect("it is a column's position");
-        let value = fixed_value(conditions, column.id)?;
-        CompiledExpression::new(value, None, style, &frame.ctx).ok()?
-    });
-    let key = key.collect::<Option<_>>()?;
-    Some(PointProgram {
-        key,
-        query: CompiledQuery::new(&query, style, &frame.ctx).ok()??,
-        assigned,
-    })
-}
-
-/// Returns the row that a statement changes, in the types of the table; `None` if other values may be equal to these.
-pub(crate) async fn compute_key(
-    table: &Table,
-    program: &PointProgram,
-    execution: &ExecutionValues<'_>,
-) -> Option<Vec<ScalarValue>> {
-    let mut key = Vec::with_capacity(program.key.len());
-    for (at, value) in key_positions(table).into_iter().zip(&program.key) {
-        let column_type =
-            table.columns.columns.get(at).expect("it is a column's position").column_type;
-        let own = column_type.to_arrow();
-        let parameter = |at| Ok(execution.parameter(at)?.to_array()?);
-        let mut values = value.evaluate(1, &[], parameter, execution).await.ok()?;
-        if own.is_signed_integer() || own.is_decimal() {
-            values = convert_numbers(&values, &own)?;
-        }
-        let has_one_form = own.is_decimal()
-            || (!own.is_floating() && key_kernel(PgType::of_column(column_type)).is_none());
-        let value = ScalarValue::try_from_array(&values, 0).ok()?;
-        key.push((has_one_form && value.data_type() == own && !value.is_null()).then_some(value)?);
-    }
-    Some(key)
-}
-
-/// Converts numbers. One that is rounded finds a row that the condition of its statement then rejects.
-fn convert_numbers(values: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> {
-    if data_type.is_decimal() {
-        relabeled(values, data_type).ok()
-    } else {
-        cast(values, data_type).ok()
-    }
-}
-
-fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {
-    let mut pairs = table.foreign_keys.iter().flat_map(|key| &key.columns);
-    let columns = || assigned.iter().filter_map(|at| table.columns.columns.get(*at));
-    pairs.any(|pair| columns().any(|column| column.stored_name() == pair.child))
 }
 
 /// Adds a change that is a transaction of its own to the next group, and waits for its outcome.
@@ -173,35 +80,6 @@ pub(crate) async fn commit(frame: Frame, plan: PointPlan) -> PointOutcome {
         let message = "transaction resolution unknown: its group was stopped";
         PointOutcome::Failed(Error::of("08007", message))
     })
-}
-
-/// The effect of a statement on the row that it names.
-pub(crate) enum ChangedRow {
-    Unmatched,
-    Deleted,
-    Updated(RecordBatch),
-}
-
-/// Applies a statement to its row, in memory.
-pub(crate) fn change_row(
-    frame: &Frame,
-    plan: &PointPlan,
-    row: &RecordBatch,
-) -> Result<ChangedRow, Error> {
-    let PointPlan { table, values, program, .. } = plan;
-    let Some(matched) = program.query.run_here(row.clone(), &frame.execution(values))? else {
-        return Ok(ChangedRow::Unmatched);
-    };
-    let Some(assigned) = &program.assigned else { return Ok(ChangedRow::Deleted) };
-    let new = new_versions(table, &matched, assigned, frame.zone)?;
-    check_rows(table, &new)?;
-    Ok(ChangedRow::Updated(new))
-}
-
-/// Returns the positions of the primary key's columns in the order of the key.
-pub(crate) fn key_positions(table: &Table) -> Vec<usize> {
-    let primary = table.columns.keys.iter().find(|key| key.primary);
-    primary.map(|key| table.columns.key_positions(key)).unwrap_or_default()
 }
 
 impl GroupedCommit for PointChange {

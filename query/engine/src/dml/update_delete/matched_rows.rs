@@ -73,18 +73,8 @@ impl<'a> Reading<'a> {
 
     /// Reads each matching row once.
     pub(super) async fn rows(&self) -> Result<MatchedStream, Error> {
-        let TableChange { frame, table, values, programs, .. } = self.change;
-        let programs = programs.filter(|own| own.columns == self.columns);
-        let rows =
-            match frame.run_program(programs.and_then(|own| own.source.as_ref()), values).await {
-                Some(rows) => {
-                    measure_rows(frame, stream_in_types_of(table, self.columns.clone(), rows))
-                        .await?
-                }
-                None => {
-                    read_rows(self.change, self.matching.rows(&self.columns), &self.columns).await?
-                }
-            };
+        let query = || self.matching.rows(&self.columns);
+        let rows = read_source(self.change, query, &self.columns).await?;
         Ok(self.identical.count(match self.matching.has_row_ids {
             true => Box::pin(row_ids::keep_first(self.change.frame, rows)).await?,
             false => rows,
@@ -98,6 +88,20 @@ impl<'a> Reading<'a> {
         let counts = batches.iter().filter_map(|batch| batch.columns().first());
         let counts = counts.filter_map(|array| array.as_primitive_opt::<Int64Type>());
         Ok(counts.flat_map(|array| array.iter().flatten()).sum::<i64>().unsigned_abs())
+    }
+}
+
+/// Like [`read_rows`], for the source of a change, which may have a program.
+pub(super) async fn read_source(
+    change: &TableChange<'_>,
+    query: impl FnOnce() -> BoundQuery,
+    columns: &[usize],
+) -> Result<MatchedStream, Error> {
+    let TableChange { frame, table, values, programs, .. } = change;
+    let program = programs.filter(|own| own.columns == columns).and_then(|own| own.source.as_ref());
+    match frame.run_program(program, values).await {
+        Some(rows) => measure_rows(frame, stream_in_types_of(table, columns.to_vec(), rows)).await,
+        None => read_rows(change, query(), columns).await,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Collects the old and the new rows of a statement, in memory or as a [bulk change](super::bulk_change), and writes them.
 
 use arrow::{array::RecordBatch, compute::concat_batches};
+use hypertide_proto::ids::ChunkId;
 use hypertide_runtime::Error;
 use hypertide_write::{row_checks::check_rows, writer::Writer};
 
@@ -17,6 +18,8 @@ pub(super) struct RowReplacement<'a> {
     new: Vec<RecordBatch>,
     /// Takes the old and the new rows instead.
     bulk: Option<Box<BulkChange<'a>>>,
+    /// The chunk of the only old row, if the writer has [deleted it already](super::taken_row).
+    pub(super) taken_from: Option<ChunkId>,
     pub(super) changed: ChangedRows,
 }
 
@@ -24,7 +27,14 @@ impl<'a> RowReplacement<'a> {
     /// Prepares for old rows with the table's `columns`, of which those in `by` identify a row.
     pub(super) fn new(change: &'a TableChange<'a>, columns: &[usize], by: &[usize]) -> Self {
         let old = Matched { batches: Vec::new(), columns: columns.to_vec(), by: by.to_vec() };
-        Self { change, old, new: Vec::new(), bulk: None, changed: ChangedRows::default() }
+        Self {
+            change,
+            old,
+            new: Vec::new(),
+            bulk: None,
+            taken_from: None,
+            changed: ChangedRows::default(),
+        }
     }
 
     /// Keeps the rows in a file. A `condition` must select exactly the old rows. Call this before the first row.
@@ -70,11 +80,18 @@ impl<'a> RowReplacement<'a> {
         writer: &mut Writer,
         sets_key: bool,
     ) -> Result<ChangedRows, Error> {
-        let Self { change, old, new, bulk, changed } = self;
+        let Self { change, old, new, bulk, taken_from, changed } = self;
         let TableChange { frame, table, deadline, .. } = change;
         let checks_keys = sets_key && !table.columns.keys.is_empty();
         if let Some(bulk) = bulk {
             Box::pin(bulk.write(writer, checks_keys)).await?;
+            return Ok(changed);
+        }
+        if let Some(chunk) = taken_from {
+            assert!(!sets_key, "a statement that sets keys has taken its row");
+            for row in &new {
+                Box::pin(writer.put_taken_row(table, chunk, row, *deadline)).await?;
+            }
             return Ok(changed);
         }
         let mut tombstones = tombstones::taking(frame, table, &old).await?;

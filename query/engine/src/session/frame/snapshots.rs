@@ -53,7 +53,10 @@ impl Session {
     }
 
     /// Returns the snapshot of `image`, or a later one after the rows of the open transaction have followed their chunks.
-    async fn snapshot_with_own_rows(&mut self, mut image: Arc<Image>) -> Result<Snapshot, Error> {
+    pub(crate) async fn snapshot_with_own_rows(
+        &mut self,
+        mut image: Arc<Image>,
+    ) -> Result<Snapshot, Error> {
         if let Some(writer) = self.block.writer_mut() {
             writer.has_read |= self.current.is_query;
             if !writer.is_readable_in(&image) {

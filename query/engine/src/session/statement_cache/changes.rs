@@ -19,7 +19,10 @@ use super::{CachedStatement, StatementKey, declared, is_oid};
 use crate::{
     Prepared, Session,
     session::{
-        Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram,
+        Frame,
+        frame::CatalogUse,
+        plan_query::bind_change,
+        point_changes::{PointProgram, RowKey},
         routines::lock,
     },
 };
@@ -50,6 +53,8 @@ pub(crate) struct PartPrograms {
     pub(crate) columns: Vec<usize>,
     pub(crate) returning: Option<RowProgram>,
     pub(crate) point: Option<Arc<PointProgram>>,
+    /// The key of the only row that it locks.
+    pub(crate) locked_key: Option<RowKey>,
 }
 
 /// The right to return an instance to its pool.
@@ -116,6 +121,10 @@ impl Session {
         compile: PartCompiler,
     ) -> Option<(CompiledChange, Arc<CachedStatement>)> {
         let catalog = &frame.snapshot.image.catalog;
+        if frame.snapshot.view.as_ref().is_some_and(|own| !own.catalog.shares_definitions(catalog))
+        {
+            return None;
+        }
         let known =
             self.engine.statements.get(&key).flatten().filter(|own| own.is_valid_in(catalog));
         if let Some(entry) = &known {

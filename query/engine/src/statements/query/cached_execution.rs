@@ -16,10 +16,7 @@ use datafusion::{
 };
 use futures::{FutureExt as _, StreamExt as _, future::try_join};
 use hypertide_distributed::Snapshot;
-use hypertide_planner::{
-    reusable_query::{ReusableQuery, ReusableScan, single_batch},
-    row_program::RowProgram,
-};
+use hypertide_planner::reusable_query::{ReusableQuery, single_batch};
 use hypertide_runtime::Error;
 use hypertide_sql::pg_types::pg_type::PgType;
 use sqlparser::ast::Statement as Ast;
@@ -50,26 +47,25 @@ pub(super) async fn run(
     values: &[ScalarValue],
 ) -> Result<Option<SendableRecordBatchStream>, Error> {
     let Some(hit) = session.cached_statement(prepared) else { return Ok(None) };
-    match &hit.entry.query {
-        Some(ReusableQuery::Constant(row)) => Ok(Some(single_batch(row.clone()))),
-        Some(ReusableQuery::Tables(program, scan)) => {
-            let execution = CachedExecution {
-                cached: &hit.entry,
-                program: program.as_deref(),
-                scan: scan.as_ref(),
-                values: hit.literals.as_deref().unwrap_or(values),
-            };
-            let (frame, rows) = Box::pin(execution.run(session)).await?;
-            let query = Arc::clone(&prepared.statement);
-            Ok(rows?.map(|rows| match rows {
-                StartedRows::Whole(rows) => single_batch(rows),
-                StartedRows::Scanned(rows) => {
-                    StaleSnapshotRetry::new(session, &frame, query, values.to_vec()).guard(rows)
-                }
-            }))
-        }
-        None => Ok(None),
+    let Some(query) = &hit.entry.query else { return Ok(None) };
+    let values_in_use = hit.literals.as_deref().unwrap_or(values);
+    // In REPEATABLE READ, any query fixes the snapshot.
+    if let Some(program) = &query.program
+        && !hit.entry.uses_catalog()
+        && !session.repeats_reads()
+    {
+        return Ok(program.run(&session.execution(values_in_use), None).await.map(single_batch));
     }
+    let execution = CachedExecution { cached: &hit.entry, query, values: values_in_use };
+    let (frame, rows) = Box::pin(execution.run(session)).await?;
+    let query = Arc::clone(&prepared.statement);
+    Ok(rows?.map(|rows| match rows {
+        StartedRows::Whole(rows) => single_batch(rows),
+        StartedRows::Scanned(rows) if session.repeats_reads() => rows,
+        StartedRows::Scanned(rows) => {
+            StaleSnapshotRetry::new(session, &frame, query, values.to_vec()).guard(rows)
+        }
+    }))
 }
 
 /// Describes a query if the cache has it. `frame` has the local catalog.
@@ -81,7 +77,8 @@ pub(crate) fn describe_cached(
     hints: &[Option<PgType>],
 ) -> Option<Description> {
     let StatementHit { entry, literals } = session.cached_text(sql, ast, hints.to_vec())?;
-    let Some(ReusableQuery::Tables(program, scan)) = &entry.query else { return None };
+    let ReusableQuery { program, scan } =
+        entry.query.as_ref().filter(|_| entry.is_valid_at(&frame.snapshot))?;
     let parameters = match literals {
         Some(values) => scan
             .as_ref()?
@@ -97,14 +94,19 @@ pub(crate) fn describe_cached(
 /// A cached query with the values of its parameters.
 struct CachedExecution<'a> {
     cached: &'a CachedStatement,
-    program: Option<&'a RowProgram>,
-    scan: Option<&'a ReusableScan>,
+    query: &'a ReusableQuery,
     values: &'a [ScalarValue],
 }
 
 impl CachedExecution<'_> {
     /// Returns the context with the statement's snapshot, and the rows in it.
     async fn run(&self, session: &mut Session) -> Result<(Frame, CachedRows), Error> {
+        // An early start would fix the snapshot of the transaction before its barrier.
+        if session.repeats_reads() {
+            let frame = session.frame().await?;
+            let rows = self.start(&frame).await;
+            return Ok((frame, rows));
+        }
         let local = session.local_snapshot();
         let applied = local.image.applied;
         let has_own_rows =
@@ -150,15 +152,15 @@ impl CachedExecution<'_> {
     }
 
     async fn start(&self, frame: &Frame) -> CachedRows {
-        if !self.cached.is_valid_in(&frame.snapshot.image.catalog) {
+        if !self.cached.is_valid_at(&frame.snapshot) {
             return Ok(None);
         }
-        if let Some(program) = self.program
-            && let Some(rows) = program.run(&frame.execution(self.values), &frame.ctx).await
+        if let Some(program) = &self.query.program
+            && let Some(rows) = program.run(&frame.execution(self.values), Some(&frame.ctx)).await
         {
             return Ok(Some(StartedRows::Whole(rows)));
         }
-        let Some(scan) = self.scan else { return Ok(None) };
+        let Some(scan) = &self.query.scan else { return Ok(None) };
         let rows = scan.execute(&lowering_environment(frame, self.values), &frame.ctx).await?;
         Ok(rows.map(StartedRows::Scanned))
     }

@@ -1,6 +1,5 @@
 //! Tests that row programs and compiled changes have the answers and effects of plans.
 
-use hypertide_planner::reusable_query::ReusableQuery;
 use hypertide_sql::parser::Statement;
 
 use super::TwinSessions;
@@ -17,7 +16,7 @@ const TABLES: [&str; 6] = [
 ];
 
 /// Queries that have a program, with the literals that replace `#`.
-const QUERIES: [(&str, &str); 25] = [
+const QUERIES: &[(&str, &str)] = &[
     ("* FROM c WHERE id = #", "1|2|-1|77|3"),
     ("* FROM c WHERE id = #", "3000000000|3000000001|-3000000000"),
     ("id, password FROM o WHERE password = # AND id < 9", "'p1'|'p2'|'p10'|''"),
@@ -55,10 +54,62 @@ const QUERIES: [(&str, &str); 25] = [
     ("EXISTS (SELECT FROM c WHERE id = #), (SELECT mail FROM c WHERE id = 2)", "1|2|99|3"),
     ("id FROM c WHERE id = (SELECT customer FROM o WHERE id <= #)", "1|0|1|2"),
     ("id FROM c WHERE id IN (SELECT customer FROM o WHERE id < #) ORDER BY 1", "3|9|0|5"),
+    ("1 + 2, now() > '2020-01-01' WHERE 5 > #", "1|2|7|3"),
+    (
+        "count(*), sum(price), max(total) FROM c JOIN o ON o.customer = c.id WHERE c.id = #",
+        "1|2|99|7",
+    ),
+    (
+        "c.id, count(o.id) FILTER (WHERE total > #), array_agg(o.id ORDER BY o.id) FROM o RIGHT JOIN c ON o.customer = c.id WHERE c.id < 4 GROUP BY 1 ORDER BY 1",
+        "1|1|1",
+    ),
+    ("DISTINCT c.code FROM c JOIN o ON o.customer = c.id WHERE o.id < # ORDER BY 1", "9|20|0|3"),
+    (
+        "DISTINCT ON (code) code, o.id FROM c JOIN o ON o.customer = c.id WHERE o.id < # ORDER BY 1, 2 DESC",
+        "9|20|0|3",
+    ),
+    (
+        "id, rank() OVER (ORDER BY price), sum(id) OVER (ORDER BY id) FROM c WHERE id < # ORDER BY 1",
+        "9|20|0|3",
+    ),
+    ("id FROM c WHERE id = # UNION SELECT customer FROM o WHERE id = 1 ORDER BY 1", "1|7|99|3"),
+    ("id, generate_series(1, id) FROM c WHERE id = # ORDER BY 2", "1|3|99|5"),
+    (
+        "id, (SELECT count(*) FROM o WHERE customer = c.id AND o.id < 200) FROM c WHERE id < # ORDER BY 1",
+        "3|9|0|41",
+    ),
+    (
+        "id, (SELECT o.id FROM o WHERE customer = c.id AND o.id < 52) FROM c WHERE id = #",
+        "1|2|99|7",
+    ),
+    (
+        "id FROM c WHERE id < # AND NOT EXISTS (SELECT FROM o WHERE customer = c.id AND o.id < 9) ORDER BY 1",
+        "9|15|0|41",
+    ),
+    (
+        "id, id NOT IN (SELECT customer FROM o WHERE o.id IN (1, #)), id > ALL (SELECT id FROM o WHERE o.id < c.id) FROM c WHERE id IN (1, 7) ORDER BY 1",
+        "2|2|2",
+    ),
+    (
+        "id FROM c WHERE id < 16 AND id NOT IN (SELECT customer FROM o WHERE id IN (1, #)) ORDER BY 1",
+        "2|50|9999|3",
+    ),
+    (
+        "c.id, l.id FROM c LEFT JOIN LATERAL (SELECT id FROM o WHERE customer = c.id AND id < 30 ORDER BY id DESC LIMIT 2) l ON true WHERE c.id < # ORDER BY 1, 2",
+        "9|15|0|41",
+    ),
+    (
+        "* FROM (WITH w AS (SELECT id, mail FROM c WHERE id < #) SELECT a.id, b.mail FROM w a JOIN w b ON b.id = a.id + 1) s ORDER BY 1",
+        "4|9|0|2",
+    ),
+    (
+        "v.n, mail FROM (VALUES (1, 'a'), (2, NULL), (99, 'c')) v (id, n) JOIN c USING (id) WHERE id > # ORDER BY 1",
+        "0|1|5|0",
+    ),
 ];
 
 /// Changes whose source has a program.
-const CHANGES: [(&str, &str); 15] = [
+const CHANGES: &[(&str, &str)] = &[
     ("UPDATE c SET mail = # WHERE id = 1", "'a'|'b'|'too long a text'|'m2'|'c'"),
     ("UPDATE c SET mail = # WHERE id = 99 RETURNING id", "'a'|'too long a text'|'b'"),
     (
@@ -91,6 +142,18 @@ const CHANGES: [(&str, &str); 15] = [
     (
         "WITH gone AS (DELETE FROM c WHERE id = # RETURNING id) SELECT o.id FROM gone JOIN o ON o.id = gone.id",
         "30|30|31",
+    ),
+    (
+        "MERGE INTO o USING (SELECT id + 1490 AS id FROM c WHERE id IN (#, 1)) s ON o.id = s.id WHEN MATCHED THEN UPDATE SET total = total + 1 WHEN NOT MATCHED THEN INSERT (id) VALUES (s.id)",
+        "2|20|20|99",
+    ),
+    (
+        "UPDATE o SET total = (SELECT count(*) FROM c WHERE c.id <= o.customer) WHERE id = # RETURNING total",
+        "1|2|50|9999",
+    ),
+    (
+        "INSERT INTO o SELECT n, 1 FROM generate_series(3000, 3009) n WHERE n > # RETURNING id",
+        "3008|3007|3009",
     ),
 ];
 
@@ -125,7 +188,9 @@ impl TwinSessions {
                 .is_some_and(|(own, _)| own.programs.iter().all(|part| part.source.is_some()));
         }
         let Some(hit) = session.cached_statement(&prepared) else { return false };
-        let Some(ReusableQuery::Tables(Some(program), _)) = &hit.entry.query else { return false };
+        let Some(program) = hit.entry.query.as_ref().and_then(|own| own.program.as_ref()) else {
+            return false;
+        };
         let values = hit.literals.unwrap_or_default();
         // A program that has needed a plan pauses.
         (0..20).any(|_| self.cluster.block_on(frame.run_program(Some(program), &values)).is_some())
@@ -145,9 +210,13 @@ impl TwinSessions {
 #[test]
 fn programs_give_the_rows_and_errors_of_plans() {
     let mut twins = TwinSessions::with_ordinary_tables();
-    for change in
-        ["SELECT 1", "BEGIN", "UPDATE o SET customer = 7 WHERE id IN (1, 41, 47)", "COMMIT"]
-    {
+    for change in [
+        "SELECT 1",
+        "BEGIN",
+        "UPDATE o SET customer = 7 WHERE id IN (1, 41, 47)",
+        "COMMIT",
+        "BEGIN ISOLATION LEVEL REPEATABLE READ",
+    ] {
         twins.both(change);
         let planned = QUERIES.iter().filter(|(query, literals)| {
             // An error would end the block.
@@ -220,4 +289,30 @@ fn equal_changes_of_routines_keep_the_meanings_of_their_variables() {
         assert!(!twins.repeat(&format!("SELECT {call}")).contains("ERROR"));
         twins.both("SELECT * FROM o WHERE id = 8");
     }
+}
+
+#[test]
+fn cached_statements_keep_to_the_snapshot_of_repeatable_read() {
+    let mut twins = TwinSessions::with_ordinary_tables();
+    let change_both = |twins: &TwinSessions, sql: &str| {
+        ["cached", "planned"].iter().for_each(|own| twins.change(&sql.replace('#', own)));
+    };
+    let statements = [
+        "SELECT * FROM c WHERE id = 1",
+        "SELECT sum(price) FROM c WHERE id < 5",
+        "UPDATE c SET ok = ok WHERE id = 2 RETURNING *",
+    ];
+    for other in ["UPDATE #.c SET price = 9 WHERE id = 1", "ALTER TABLE #.o ADD more int"] {
+        let before = statements.map(|sql| twins.repeat(sql));
+        twins.repeat("SELECT 1");
+        twins.both("BEGIN ISOLATION LEVEL REPEATABLE READ");
+        twins.both("SELECT 1");
+        change_both(&twins, other);
+        assert_eq!(statements.map(|sql| twins.repeat(sql)), before, "{other}");
+        twins.both("COMMIT");
+    }
+    twins.both("BEGIN ISOLATION LEVEL REPEATABLE READ");
+    twins.repeat(statements[0]);
+    change_both(&twins, "UPDATE #.c SET price = 8 WHERE id = 2");
+    assert!(twins.both(statements[2]).contains("40001"));
 }

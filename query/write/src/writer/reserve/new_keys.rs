@@ -22,7 +22,7 @@ use hypertide_storage::Tombstone;
 
 use crate::{
     refusal_backoff::WriteAssumption,
-    writer::{Members, Writer},
+    writer::{Members, Writer, undo::BufferedMark},
 };
 
 /// Greatest number of rows. For more, a second round costs less than the risk of a refusal.
@@ -31,14 +31,18 @@ const ROWS_MAX: usize = 256;
 impl Writer {
     /// Counts a write of rows, and returns true if it may [assume](Self::try_new_keys) that their keys are new.
     pub fn may_assume_new_keys(&self, table: &Table, rows: &RecordBatch) -> bool {
+        self.may_reserve_beside_read(table)
+            && (1..=ROWS_MAX).contains(&rows.num_rows())
+            && self.context.backoff.admit_write(table.id, WriteAssumption::NewKeys)
+    }
+
+    pub(super) fn may_reserve_beside_read(&self, table: &Table) -> bool {
         self.is_in_block()
             && table.hypertable().is_none()
-            && (1..=ROWS_MAX).contains(&rows.num_rows())
             && self.context.staged.is_none()
             && self.gathers.is_empty()
             && self.encoding.is_empty()
             && self.has_scopes()
-            && self.context.backoff.admit_write(table.id, WriteAssumption::NewKeys)
     }
 
     /// Writes rows with distinct keys, if their `places` are free and the keys `are_absent` from the committed rows at the snapshot
@@ -66,24 +70,37 @@ impl Writer {
             self.encode_gathered();
             self.keep_encoded(0).await?;
         }
-        let (reserved, are_absent) =
-            join(self.cover(Members::All, Duration::ZERO, deadline), are_absent).await;
-        match reserved {
-            Ok(()) if are_absent => {}
-            Err(error) if self.conflict.is_none() => {
-                return Err(self.closed.take().map_or(error, |chunk| self.closed_error(chunk)));
-            }
-            Ok(()) | Err(_) => {
-                self.undo_with_buffer(&start);
-                self.context.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
-                return Ok(false);
-            }
+        if !self.reserve_beside_read(&start, are_absent, deadline).await? {
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
+            return Ok(false);
         }
         self.note_won(places);
         if !sends_rows {
             self.accept_rows(table, rows.clone(), true, deadline).await?;
         }
         Ok(true)
+    }
+
+    /// Sends the parts since a mark to all replicas, while a read confirms them. Undoes them and returns false if a replica refuses,
+    /// or if the read does.
+    pub(super) async fn reserve_beside_read(
+        &mut self,
+        start: &BufferedMark,
+        is_confirmed: impl Future<Output = bool>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
+        self.conflict = None;
+        match join(self.cover(Members::All, Duration::ZERO, deadline), is_confirmed).await {
+            (Ok(()), true) => Ok(true),
+            (Err(error), _) if self.conflict.is_none() => {
+                Err(self.closed.take().map_or(error, |chunk| self.closed_error(chunk)))
+            }
+            (Ok(()) | Err(_), _) => {
+                self.undo_with_buffer(start);
+                Ok(false)
+            }
+        }
     }
 
     /// Returns true if the transaction has certainly written no row with one of these places, which lie in its only chunk of the table.

@@ -1,0 +1,119 @@
+//! Changes and locks of one row by its primary key, which in a block [reserve](Writer::try_take_row) it while they read it.
+//!
+//! - The statement must want its row whenever that exists. Otherwise it would hold a row for a moment, which PostgreSQL does not.
+//! - Only the primary key is reserved. That excludes all others who want the row, since they reserve at least this key. Whoever
+//!   inserts another of its unique keys finds the row and waits for it. A DELETE frees these keys, so it needs a table without them.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{RecordBatch, new_null_array},
+    datatypes::Schema,
+};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use hypertide_meta::catalog::Chunk;
+use hypertide_proto::ids::ChunkId;
+use hypertide_runtime::Error;
+use hypertide_storage::{Tombstone, TombstoneRole};
+use hypertide_write::{row_places::place_columns, writer::Writer};
+
+use super::{
+    matched_rows::{Matched, MatchedStream, Reading},
+    point_program::{compute_key, key_positions},
+    tombstones,
+};
+use crate::{dml::change::TableChange, session::point_changes::RowKey};
+
+impl Reading<'_> {
+    /// Reads each matching row once. If the writer has already deleted the only one, also returns its chunk.
+    pub(super) async fn take_rows(
+        &self,
+        writer: &mut Writer,
+    ) -> Result<(MatchedStream, Option<ChunkId>), Error> {
+        let point = self.change.programs.and_then(|own| own.point.as_deref());
+        let Some(point) = point.filter(|_| writer.is_in_block()) else {
+            return Ok((self.rows().await?, None));
+        };
+        let role = if point.assigned.is_some() {
+            TombstoneRole::NoKeyChange
+        } else {
+            TombstoneRole::Change
+        };
+        let reading = async {
+            let batches: Vec<RecordBatch> = self.rows().await?.rows.try_collect().await?;
+            Ok((batches.iter().map(RecordBatch::num_rows).sum(), batches))
+        };
+        let (batches, taken_from) =
+            Box::pin(read_and_take(self.change, writer, &point.key, role, reading)).await?;
+        let rows = stream::iter(batches).map(Ok).boxed();
+        Ok((MatchedStream { rows, is_bulk: false }, taken_from))
+    }
+}
+
+/// Awaits the rows with a key, which come with their number. If there is one and the writer now holds it in this role, also returns
+/// its chunk.
+pub(crate) async fn read_and_take<T: Send>(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    key: &RowKey,
+    role: TombstoneRole,
+    reading: impl Future<Output = Result<(usize, T), Error>> + Send,
+) -> Result<(T, Option<ChunkId>), Error> {
+    let Some(tombstone) = predict_tombstone(change, writer, key, role).await? else {
+        return Ok((reading.await?.1, None));
+    };
+    let mut read = None;
+    let exists = async { matches!(read.insert(reading.await), Ok((1, _))) };
+    let is_taken =
+        writer.try_take_row(&change.table, &tombstone, exists.boxed(), change.deadline).await?;
+    let (_, rows) = read.expect("the writer has awaited the rows")?;
+    Ok((rows, is_taken.then_some(tombstone.0.id)))
+}
+
+/// Returns the tombstone that the statement needs if its row exists; `None` unless the key alone gives it.
+async fn predict_tombstone(
+    change: &TableChange<'_>,
+    writer: &Writer,
+    key: &RowKey,
+    role: TombstoneRole,
+) -> Result<Option<(Chunk, Tombstone)>, Error> {
+    let TableChange { frame, table, values, is_changed_already, .. } = change;
+    let mut by = key_positions(table);
+    let mut columns = place_columns(table);
+    if !key.is_whole_condition
+        || (role == TombstoneRole::Change && columns != by)
+        || table.columns.keys.iter().any(|own| own.nulls_not_distinct)
+        || *is_changed_already
+        || frame.snapshot.view.is_some()
+        || !writer.may_assume_free_row(table)
+    {
+        return Ok(None);
+    }
+    let Some(key) = compute_key(table, key, &frame.execution(values)).await else {
+        return Ok(None);
+    };
+    columns.sort_unstable();
+    columns.dedup();
+    // A key with NULL is no place.
+    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+    for at in &columns {
+        let field = table.columns.columns.get(*at).expect("it is a column's position").to_field();
+        arrays.push(match by.iter().zip(&key).find(|(own, _)| *own == at) {
+            Some((_, value)) => value.to_array()?,
+            None => new_null_array(field.data_type(), 1),
+        });
+        fields.push(field.with_nullable(true));
+    }
+    by.sort_unstable();
+    let batches = vec![RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?];
+    let mut all = tombstones::taking(frame, table, &Matched { batches, columns, by }).await?;
+    let Some((chunk, taking)) = all.pop().filter(|_| all.is_empty()) else { return Ok(None) };
+    let tombstone = match role {
+        TombstoneRole::Lock(_) => Tombstone {
+            scope: taking.scope,
+            ..Tombstone::reserving(taking.snapshot, taking.touched)
+        },
+        _ => taking,
+    };
+    Ok(Some((chunk, Tombstone { role, ..tombstone })))
+}

@@ -1,0 +1,61 @@
+//! An UPDATE, DELETE or lock of one row by its primary key within a block, in one round.
+//!
+//! The key alone gives the tombstone, so all replicas reserve the row while one of them reads it. The new version then waits in the
+//! [buffer](crate::writer::append_buffer), as the rows of an [INSERT](super::new_keys) do.
+
+use std::{slice, sync::Arc, time::Instant};
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::ids::ChunkId;
+use hypertide_runtime::Error;
+use hypertide_storage::Tombstone;
+
+use crate::{refusal_backoff::WriteAssumption, writer::Writer};
+
+impl Writer {
+    /// Counts a change or lock by key, and returns true if it may [assume](Self::try_take_row) that its row exists and is free.
+    pub fn may_assume_free_row(&self, table: &Table) -> bool {
+        self.may_reserve_beside_read(table)
+            && self.waits
+            && self.lost_attempts().is_none()
+            && !self.row_moves.watches(table)
+            && self.context.backoff.admit_write(table.id, WriteAssumption::FreeRow)
+    }
+
+    /// Deletes or locks a row that is not in the buffer, if it is free and `exists` at the snapshot of the tombstone. Otherwise returns false,
+    /// and has written nothing. The future is always awaited, unless this fails.
+    pub async fn try_take_row(
+        &mut self,
+        table: &Arc<Table>,
+        tombstone: &(Chunk, Tombstone),
+        exists: impl Future<Output = bool>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let start = self.mark_with_buffer().await?;
+        self.row_moves.count_write(table);
+        self.keep_tombstones(table, slice::from_ref(tombstone))?;
+        if self.reserve_beside_read(&start, exists, deadline).await? {
+            self.note_won(slice::from_ref(tombstone));
+            return Ok(true);
+        }
+        self.context.backoff.note_refusal(table.id, WriteAssumption::FreeRow);
+        if self.conflict.is_some() {
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
+        }
+        Ok(false)
+    }
+
+    /// Adds the new version of a row that was [taken](Self::try_take_row) from a chunk.
+    pub async fn put_taken_row(
+        &mut self,
+        table: &Arc<Table>,
+        taken_from: ChunkId,
+        row: &RecordBatch,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let chunks = self.chunks_for(table, row, deadline).await?;
+        let is_reserved = chunks.iter().all(|(chunk, _)| chunk.id == taken_from);
+        self.accept_rows(table, row.clone(), is_reserved, deadline).await
+    }
+}
