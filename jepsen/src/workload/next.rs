@@ -113,9 +113,7 @@ impl Next {
                 Action::Count { counter, block: self.rng.chance(50), held_ms: 0 }
             }
             Kind::Upsert => self.upsert(),
-            Kind::BlockCount => {
-                Action::Count { counter: self.rng.range(0, COUNTERS), block: true, held_ms: 0 }
-            }
+            Kind::BlockCount => self.count_in_block(),
             Kind::Counters => Action::Counters,
             Kind::Swap => Action::Swap { wid },
             Kind::Registers => Action::Registers,
@@ -158,6 +156,10 @@ impl Next {
     /// Returns true if the client now goes back to the first access node.
     pub(crate) fn rejoins_crowd(&mut self) -> bool {
         self.conduct == ClientConduct::Crowding && self.rng.chance(REJOIN_PERCENT)
+    }
+
+    fn count_in_block(&mut self) -> Action {
+        Action::Count { counter: self.rng.range(0, COUNTERS), block: true, held_ms: 0 }
     }
 
     /// Returns an increment of an odd counter, for which a client sends an upsert.
