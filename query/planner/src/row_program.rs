@@ -39,7 +39,7 @@ pub use self::key_tests::fixed_value;
 use self::{
     compiler::ProgramCompiler,
     steps::{ProgramRows, ProgramRun},
-    subprogram::Subprogram,
+    subprogram::RowSubprogram,
 };
 use super::{
     compiled_expression::ExecutionValues,
@@ -55,7 +55,7 @@ const SKIPPED_RUNS: u32 = 16;
 /// A query that is ready for any values of its parameters, as long as the definitions that it was bound with.
 #[derive(Debug)]
 pub struct RowProgram {
-    body: Subprogram,
+    body: RowSubprogram,
     /// Columns of the result.
     pub columns: SchemaRef,
     /// True if it reads a table of the catalog.

@@ -21,7 +21,7 @@ use super::{
     join_tree::{JoinInput, JoinTree, is_volatile},
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
     steps::{JoinSource, JoinStep, Pipeline, ProgramStep, RowCounts, TypedValue},
-    subprogram::{Subprogram, first_rows, parameter_type},
+    subprogram::{RowSubprogram, first_rows, parameter_type},
 };
 use crate::{
     compiled_expression::CompiledExpression, context::QueryContext, rules::gives_order,
@@ -52,7 +52,7 @@ pub(super) struct ProgramCompiler<'a> {
     pub(super) has_operators: bool,
 }
 
-/// The parts of the innermost [`Subprogram`] so far.
+/// The parts of the innermost [`RowSubprogram`] so far.
 #[derive(Default)]
 struct OpenSubprogram {
     parameter_count: usize,
@@ -104,7 +104,7 @@ impl<'a> ProgramCompiler<'a> {
         mut relation: Relation,
         outputs: Option<&[ColumnId]>,
         parameter_count: usize,
-    ) -> Option<(Subprogram, Vec<(ColumnId, DataType)>)> {
+    ) -> Option<(RowSubprogram, Vec<(ColumnId, DataType)>)> {
         let mut may_have_effects = |part: &Scalar| match &part.kind {
             ScalarKind::Call(call, _) => {
                 call.volatility == 'v' && !HARMLESS_FUNCTIONS.contains(&call.name)
@@ -119,7 +119,7 @@ impl<'a> ProgramCompiler<'a> {
         let main = self.lift_subqueries(&mut relation).and_then(|()| self.compile(&relation, None));
         let OpenSubprogram { subqueries, constants, .. } = std::mem::replace(&mut self.open, outer);
         let (main, columns) = main?.close(outputs)?;
-        Some((Subprogram { parameter_count, subqueries, main, constants }, columns))
+        Some((RowSubprogram { parameter_count, subqueries, main, constants }, columns))
     }
 
     /// Returns the number of the parameters so far, with the values of subqueries.

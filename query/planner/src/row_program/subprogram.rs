@@ -35,7 +35,7 @@ const OUTER_VALUES_MAX: usize = 64;
 
 /// Pipelines that share their parameters.
 #[derive(Debug)]
-pub(super) struct Subprogram {
+pub(super) struct RowSubprogram {
     pub(super) parameter_count: usize,
     /// Subqueries whose values follow the parameters, in the order in which they run. One without a column is an EXISTS.
     pub(super) subqueries: Vec<Pipeline>,
@@ -47,7 +47,7 @@ pub(super) struct Subprogram {
 /// A program that runs for each of some rows.
 #[derive(Debug)]
 pub(super) struct PerRowProgram {
-    program: Subprogram,
+    program: RowSubprogram,
     /// Positions of the outer columns, whose values are its last parameters.
     outer: Vec<usize>,
 }
@@ -61,7 +61,7 @@ pub(super) struct SubqueryStep {
     data_type: DataType,
 }
 
-impl Subprogram {
+impl RowSubprogram {
     pub(super) async fn run(&self, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
         if run.execution.parameters.len() != self.parameter_count {
             return Err(needs_plan("the parameters do not fit"));
