@@ -19,7 +19,7 @@ pub(crate) mod writer_loan;
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::{Table, Trigger};
+use hypertide_meta::catalog::{Catalog, Table, Trigger};
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::{Action, Conflict, MergeKind};
@@ -30,7 +30,7 @@ pub(super) use self::{
     firing::TriggerFiring,
     row_versions::{RowVersions, differing_columns},
 };
-use crate::{Session, session::Frame};
+use crate::{Session, routines::effects::name_reach::may_name_objects, session::Frame};
 
 /// The triggers of one attempt of a statement, with those of its referential actions.
 #[derive(Debug, Default)]
@@ -74,10 +74,23 @@ impl<'a> PlannedEvents<'a> {
 
     /// Returns true if a table has a trigger for one of the changes, even a disabled one.
     pub(crate) fn may_fire(&self, table: &Table) -> bool {
+        self.triggers_of(table).next().is_some()
+    }
+
+    /// Returns true if the function or the condition of such a trigger may read rows.
+    pub(crate) fn may_read(&self, catalog: &Catalog, table: &Table) -> bool {
+        self.triggers_of(table).any(|trigger| {
+            let body = catalog.routine(trigger.rule.function).map(|own| &own.definition.body);
+            let condition = trigger.rule.condition.as_ref().map(|own| &own.text);
+            body.into_iter().chain(condition).any(|text| may_name_objects(catalog, text))
+        })
+    }
+
+    fn triggers_of(&self, table: &'a Table) -> impl Iterator<Item = &'a Trigger> {
         table
             .triggers
             .iter()
-            .any(|trigger| self.events.iter().any(|event| self.concerns(table, trigger, *event)))
+            .filter(|trigger| self.events.iter().any(|event| self.concerns(table, trigger, *event)))
     }
 
     fn concerns(&self, table: &Table, trigger: &Trigger, event: TriggerEvent) -> bool {

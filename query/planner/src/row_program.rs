@@ -9,7 +9,7 @@
 //! filter  c.name LIKE $2
 //! ```
 //!
-//! - Joins, filters, computed columns, ORDER BY and LIMIT are [steps] of its own. Subqueries and common table expressions
+//! - Joins, filters, computed columns, ORDER BY, LIMIT and [recursion] are [steps] of its own. Subqueries and common table expressions
 //!   are [subprograms](subprogram), and most other relations [operators](operator) with a kept plan.
 //! - Its rows come from [lookups](super::table_lookup) in ordinary tables, from VALUES, and from earlier parts of its statement.
 //! - It has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
@@ -18,6 +18,7 @@ mod compiler;
 mod join_tree;
 mod key_tests;
 mod operator;
+mod recursion;
 mod steps;
 mod subprogram;
 
@@ -121,7 +122,7 @@ impl RowProgram {
             return Err(needs_plan("the parameters are too large"));
         }
         let ProgramRows { count, columns } =
-            self.body.run(ProgramRun { execution: *execution, ctx }).await?;
+            self.body.run(ProgramRun { execution: *execution, ctx, last_step: None }).await?;
         let schema = with_nested_types(&self.columns, &columns);
         let options = RecordBatchOptions::new().with_row_count(Some(count));
         Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)

@@ -6,7 +6,7 @@
 //! since the snapshot or is about to. Only after that are the rows written. A key that was free when it was checked is
 //! therefore still free at the commit. NULL values differ from each other, unless the key has NULLS NOT DISTINCT.
 //!
-//! An optimistic insert does all three steps in one round (`unique_keys/optimistic_insert.rs`).
+//! An optimistic insert does all three steps in one round (`unique_keys/optimistic_insert.rs`), and so does an optimistic upsert.
 //!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
 //! If an earlier one was closed only after the snapshot, rows may be missing: the statement then runs again. Open
@@ -16,6 +16,7 @@ mod bulk_upsert;
 mod key_holders;
 mod key_search;
 mod optimistic_insert;
+mod optimistic_upsert;
 mod replica_lookup;
 mod skipped_rows;
 mod table_keys;
@@ -192,7 +193,11 @@ impl Keyed<'_> {
             }
             return Ok(rows);
         }
-        let (old, newest) = self.find_conflicts(keys, writer, &rows).await?;
+        let taken = Box::pin(self.try_take_existing(keys, writer, &rows, firing.is_some())).await?;
+        let (old, newest) = match &taken {
+            Some((old, _)) => (old.clone(), None),
+            None => self.find_conflicts(keys, writer, &rows).await?,
+        };
         let fates = self.settled_fates(keys, writer, &rows, &old).await?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let mut updated = self.changed(keys, &old, &rows, &fates.updated).await?;
@@ -220,12 +225,11 @@ impl Keyed<'_> {
         }
         writer.note_inserted(self.table, &inserted).await?;
         writer.note_updated(self.table, &gone, &changed).await?;
-        let mut written = concat_batches(&rows.schema(), [&inserted, &changed])?;
-        if changed.num_rows() > 0 {
-            // RETURNING has the order of the statement.
-            let order = order_of(&fates.inserted, &excluded);
-            written = take_record_batch(&written, &order)?;
-            are_updated.extend(order.values().iter().map(|at| *at as usize >= inserted.num_rows()));
+        let written =
+            in_statement_order((&inserted, &fates.inserted), (&changed, &excluded), are_updated)?;
+        if let Some((_, chunk)) = taken {
+            Box::pin(writer.put_taken_row(self.table, chunk, &written, deadline)).await?;
+            return Ok(written);
         }
         let locks = match excluded.len() < fates.updated.len() {
             true => self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?,
@@ -237,17 +241,13 @@ impl Keyed<'_> {
                 return writer.replace(self.table, locks, &[], deadline).await.map(|()| written);
             }
         }
-        let mut tombstones = self.take_rows(writer, &gone).await?;
-        if keeps_keys {
-            share_keys(self.frame, &mut tombstones);
-        }
+        let mut tombstones = self.take_rows(writer, &gone, keeps_keys).await?;
         tombstones.extend(locks);
         let new_keys = if keeps_keys { &inserted } else { &written };
         let frame = newest.as_deref().unwrap_or(self.frame);
         tombstones.extend(free_places(frame, self.table, writer, (new_keys, deadline)).await?);
-        writer
-            .replace_last(self.table, tombstones, std::slice::from_ref(&written), deadline)
-            .await?;
+        let all = std::slice::from_ref(&written);
+        writer.replace_last(self.table, tombstones, all, deadline).await?;
         Ok(written)
     }
 
@@ -256,24 +256,24 @@ impl Keyed<'_> {
         &self,
         writer: &mut Writer,
         gone: &RecordBatch,
+        keeps_keys: bool,
     ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
-        match self.policy {
-            Policy::Update(update) if gone.num_rows() > 0 => {
-                let key = self.table.columns.keys.get(update.key).expect("it is a key's position");
-                // The rows may be in a chunk that the statement itself has created.
-                let later = match writer.has_rows_outside(&self.frame.snapshot.image) {
-                    true => Some(Box::pin(self.frame.with_writes_of(writer)).await?),
-                    false => None,
-                };
-                taking(
-                    later.as_ref().unwrap_or(self.frame),
-                    self.table,
-                    &Matched::by(gone, identifying_positions(self.table, key)),
-                )
-                .await
-            }
-            _ => Ok(Vec::new()),
+        let (Policy::Update(update), 1..) = (self.policy, gone.num_rows()) else {
+            return Ok(Vec::new());
+        };
+        let key = self.table.columns.keys.get(update.key).expect("it is a key's position");
+        // The rows may be in a chunk that the statement itself has created.
+        let later = match writer.has_rows_outside(&self.frame.snapshot.image) {
+            true => Some(Box::pin(self.frame.with_writes_of(writer)).await?),
+            false => None,
+        };
+        let matched = Matched::by(gone, identifying_positions(self.table, key));
+        let mut tombstones =
+            taking(later.as_ref().unwrap_or(self.frame), self.table, &matched).await?;
+        if keeps_keys {
+            share_keys(self.frame, &mut tombstones);
         }
+        Ok(tombstones)
     }
 
     /// Like [`Self::fates`]. An upsert fails only after the open changes of the rows in its way have ended.
@@ -453,11 +453,22 @@ struct UpdatedRows {
     excluded: Vec<u32>,
 }
 
-/// Returns the order in which the values of both lists ascend.
-fn order_of(first: &[u32], second: &[u32]) -> UInt32Array {
+/// Joins inserted and updated rows, each with its position in the statement, in the order that RETURNING has. If it has updated rows,
+/// `are_updated` marks them.
+fn in_statement_order(
+    (inserted, first): (&RecordBatch, &[u32]),
+    (changed, second): (&RecordBatch, &[u32]),
+    are_updated: &mut Vec<bool>,
+) -> Result<RecordBatch, Error> {
+    let written = concat_batches(inserted.schema_ref(), [inserted, changed])?;
+    if changed.num_rows() == 0 {
+        return Ok(written);
+    }
     let mut order: Vec<(u32, u32)> = first.iter().chain(second).copied().zip(0..).collect();
     order.sort_unstable();
-    order.into_iter().map(|(_, at)| at).collect::<Vec<u32>>().into()
+    are_updated.extend(order.iter().map(|(_, at)| *at as usize >= inserted.num_rows()));
+    let order = UInt32Array::from_iter_values(order.into_iter().map(|(_, at)| at));
+    Ok(take_record_batch(&written, &order)?)
 }
 
 /// The error for a row that DO UPDATE would change after the same statement has written it.

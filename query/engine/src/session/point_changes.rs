@@ -45,8 +45,10 @@ pub(crate) struct PointProgram {
     pub(crate) query: CompiledQuery,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
-    /// True if `query` is all its work: it has no RETURNING, and concerns neither rules nor foreign keys.
+    /// True if `query` is all its work: it has no RETURNING, and concerns no rule, foreign key or trigger.
     pub(crate) is_plain: bool,
+    /// True if its rules or triggers may read other rows.
+    pub(crate) may_read_rows: bool,
 }
 
 /// The primary key that a condition names.

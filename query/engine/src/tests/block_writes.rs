@@ -5,7 +5,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::cluster::Cluster;
 use crate::Session;
 
-const SCHEMA: [&str; 5] = [
+const SCHEMA: [&str; 12] = [
+    "CREATE TABLE device (id int PRIMARY KEY, tag int UNIQUE, n int, stamp int)",
+    "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.stamp := OLD.n; RETURN NEW; END $$",
+    "CREATE TRIGGER stamp BEFORE UPDATE OF n ON device FOR EACH ROW EXECUTE FUNCTION stamp()",
+    "CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF OLD.n % 4 = 3 THEN RETURN NULL; \
+     ELSIF TG_OP = 'DELETE' THEN RETURN OLD; ELSIF NEW.n % 4 = 1 THEN NEW.tag := NEW.n; ELSIF NEW.n % 4 = 2 THEN NEW.id := NEW.n; END IF; RETURN NEW; END $$",
+    "CREATE TRIGGER guard BEFORE UPDATE OF n OR DELETE ON device FOR EACH ROW EXECUTE FUNCTION guard()",
+    "CREATE TABLE seen (id int PRIMARY KEY, n int)",
+    "CREATE TRIGGER guard BEFORE DELETE ON seen FOR EACH ROW EXECUTE FUNCTION guard()",
     "CREATE TABLE parent (id int PRIMARY KEY, name text NOT NULL, upper text, amount numeric, UNIQUE (name))",
     "CREATE TABLE child (id bigint PRIMARY KEY, parent int REFERENCES parent, sibling int REFERENCES child ON DELETE CASCADE)",
     "CREATE TABLE log (id int)",
@@ -51,7 +59,6 @@ fn each_change_by_key_sends_only_its_tombstone() {
     let (cluster, mut session) = start(2);
     for sql in [
         "CREATE TABLE t (a text, b int, n int CHECK (n >= 0), PRIMARY KEY (b, a))",
-        "DROP FUNCTION capitalize CASCADE",
         "INSERT INTO t SELECT 'k', n, 0 FROM generate_series(0, 29) n",
         "BEGIN",
     ] {
@@ -79,6 +86,89 @@ fn each_change_by_key_sends_only_its_tombstone() {
     must(&cluster, &mut session, "COMMIT");
     let sums = must(&cluster, &mut other, "SELECT count(*), sum(n) FROM t");
     assert_eq!(sums, "count|sum\n21|130\nSELECT 1\n");
+}
+
+#[test]
+fn triggers_upserts_and_repeatable_read_also_send_one_part_for_a_row() {
+    let (cluster, mut session) = start(2);
+    let mut other = cluster.session();
+    for sql in [
+        "INSERT INTO device SELECT n, n, 0 FROM generate_series(0, 99) n",
+        "INSERT INTO seen SELECT n, 0 FROM generate_series(0, 99) n",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for (level, first) in [("READ COMMITTED", 0), ("REPEATABLE READ", 50)] {
+        for (change, start) in [
+            ("UPDATE device SET n = n + 4 WHERE id = #", first),
+            ("INSERT INTO device VALUES (# + 100)", first),
+            ("DELETE FROM seen WHERE id = #", first),
+            (
+                "INSERT INTO seen VALUES (#, 4) ON CONFLICT (id) DO UPDATE SET n = seen.n + excluded.n",
+                first + 6,
+            ),
+        ] {
+            must(&cluster, &mut session, &format!("BEGIN ISOLATION LEVEL {level}"));
+            let parts = (start..start + 6).map(|id| {
+                must(&cluster, &mut session, &change.replace('#', &id.to_string()));
+                session.block.writer().unwrap().footprint().shares[0].0
+            });
+            // The first upsert assumes a new key.
+            let parts: Vec<_> = parts.collect();
+            assert_eq!(parts[5] - parts[1], 4, "{level}: {change}: {parts:?}");
+            must(&cluster, &mut session, "COMMIT");
+        }
+    }
+    let sums = "SELECT count(*), sum(n), sum(stamp) FROM device UNION ALL SELECT count(*), sum(n), 1 FROM seen ORDER BY 1";
+    assert_eq!(must(&cluster, &mut other, sums), "count|sum|sum\n88|48|1\n112|48|0\nSELECT 2\n");
+    for (id, rival, change, state) in [
+        (
+            40,
+            "UPDATE device SET n = 8 WHERE id = #",
+            "UPDATE device SET n = 4 WHERE id = #",
+            "40001",
+        ),
+        (
+            41,
+            "DELETE FROM seen WHERE id = #",
+            "INSERT INTO seen VALUES (#) ON CONFLICT (id) DO UPDATE SET n = 4",
+            "40001",
+        ),
+        (500, "INSERT INTO device VALUES (#)", "INSERT INTO device VALUES (#)", "40001"),
+    ] {
+        must(&cluster, &mut session, "BEGIN ISOLATION LEVEL REPEATABLE READ");
+        must(&cluster, &mut session, "SELECT count(*) FROM seen");
+        must(&cluster, &mut other, &rival.replace('#', &id.to_string()));
+        let output = cluster.run(&mut session, &change.replace('#', &id.to_string()));
+        assert!(output.contains(state), "{change}: {output}");
+        must(&cluster, &mut session, "ROLLBACK");
+    }
+}
+
+#[test]
+fn stable_functions_of_triggers_and_checks_see_the_buffered_rows_of_its_block() {
+    let (cluster, mut session) = start(1);
+    for sql in [
+        "CREATE FUNCTION tally() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN \
+         NEW.n := (SELECT count(*) FROM child); RETURN NEW; END $$",
+        "CREATE TRIGGER tally BEFORE UPDATE ON seen FOR EACH ROW EXECUTE FUNCTION tally()",
+        "INSERT INTO seen VALUES (1), (2), (3)",
+        "CREATE FUNCTION children() RETURNS bigint STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM child); END'",
+        "CREATE TABLE checked (id int PRIMARY KEY, n int CHECK (n <= children()))",
+        "INSERT INTO checked VALUES (1), (2), (3)",
+        "BEGIN",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for id in 1..4 {
+        must(&cluster, &mut session, &format!("INSERT INTO child VALUES ({id})"));
+        let update = format!("UPDATE seen SET n = 0 WHERE id = {id} RETURNING n");
+        assert_eq!(must(&cluster, &mut session, &update), format!("n\n{id}\nUPDATE 1\n"));
+    }
+    for id in 1..4 {
+        must(&cluster, &mut session, &format!("INSERT INTO child VALUES (-{id})"));
+        must(&cluster, &mut session, &format!("UPDATE checked SET n = 3 + id WHERE id = {id}"));
+    }
 }
 
 #[test]
@@ -146,7 +236,7 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(27) {
+    match below(39) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -170,6 +260,16 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
             "UPDATE child SET parent = (SELECT parent FROM child WHERE id = {other}) WHERE id = {id}"
         ),
         25 => format!("SELECT * FROM parent WHERE id = {id} FOR UPDATE"),
+        26 | 27 => format!("INSERT INTO device VALUES ({id}, {other}, {third})"),
+        28..31 => format!("UPDATE device SET n = {other} WHERE id = {id} RETURNING *"),
+        31 => format!("DELETE FROM device WHERE id = {id}"),
+        32..36 => format!(
+            "INSERT INTO seen VALUES ({id}, {third}) ON CONFLICT (id) DO UPDATE SET n = seen.n + excluded.n RETURNING n, xmax = 0"
+        ),
+        36 => format!(
+            "INSERT INTO seen VALUES ({id}, 0), ({other}, 1) ON CONFLICT (id) DO UPDATE SET n = excluded.n + 9 / {third} RETURNING *"
+        ),
+        37 => format!("DELETE FROM seen WHERE id = {id}"),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
     }
 }
@@ -185,7 +285,7 @@ fn random_blocks_give_the_answers_of_single_statements() {
         xxh3_64_with_seed(&draws.to_le_bytes(), 2) % end
     };
     must(&blocks, &mut in_block, "BEGIN");
-    for step in 1..=500 {
+    for step in 1..=800 {
         let sql = random_statement(&mut below);
         let expected = singles.run(&mut alone, &sql);
         assert!(!expected.contains("XX000"), "{sql}: {expected}");
@@ -205,7 +305,8 @@ fn random_blocks_give_the_answers_of_single_statements() {
         }
     }
     must(&blocks, &mut in_block, "COMMIT");
-    for sql in ["parent", "child", "log"].map(|table| format!("SELECT * FROM {table} ORDER BY id"))
+    for sql in ["parent", "child", "log", "device", "seen"]
+        .map(|table| format!("SELECT * FROM {table} ORDER BY id"))
     {
         assert_eq!(must(&blocks, &mut in_block, &sql), must(&singles, &mut alone, &sql));
     }

@@ -11,17 +11,21 @@ use hypertide_distributed::{ScanIndex, ScanOrder, ScanSpec};
 use hypertide_sql::{
     binder::{
         RowsTable,
-        tree::{ColumnId, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind, TableScan},
+        tree::{
+            ColumnId, Join, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
+            TableScan,
+        },
     },
     lower::OpenExpression,
     pg_types::text_output::TextStyle,
 };
 
 use super::{
-    join_tree::{JoinInput, JoinTree, is_volatile},
+    join_tree::{JoinInput, JoinTree, filter_input, is_volatile},
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
+    recursion::read_last_step,
     steps::{JoinSource, JoinStep, Pipeline, ProgramStep, RowCounts, TypedValue},
-    subprogram::{RowSubprogram, first_rows, parameter_type},
+    subprogram::{RowSubprogram, first_rows, plain_type},
 };
 use crate::{
     compiled_expression::CompiledExpression, context::QueryContext, rules::gives_order,
@@ -170,14 +174,13 @@ impl<'a> ProgramCompiler<'a> {
         let (column, rows) = match subquery.kind {
             SubqueryKind::Value(column) => (Some(column), 2),
             SubqueryKind::Exists => (None, 1),
-            SubqueryKind::Quantified { .. } => return Some(()),
-            SubqueryKind::Array(_) => return None,
+            SubqueryKind::Quantified { .. } | SubqueryKind::Array(_) => return Some(()),
         };
         let first = first_rows(std::mem::replace(&mut subquery.relation, Relation::OneRow), rows);
         let (pipeline, columns) = self.compile(&first, None)?.close(Some(column.as_slice()))?;
         scalar.kind = ScalarKind::Parameter(self.next_parameter());
         self.open.subqueries.push(pipeline);
-        columns.iter().all(|(_, own)| *own == parameter_type(scalar)).then_some(())
+        columns.iter().all(|(_, own)| *own == plain_type(scalar.pg_type)).then_some(())
     }
 
     fn note_constants(&mut self, scalar: &Scalar) {
@@ -208,6 +211,7 @@ impl<'a> ProgramCompiler<'a> {
                     .try_for_each(|(id, value)| self.add_column(&mut pipeline, *id, value))?;
                 Some(pipeline)
             }
+            Relation::Join(join) if join.kind == JoinKind::Full => self.compile_full_join(join),
             Relation::OneRow | Relation::Table(_) | Relation::Filter { .. } | Relation::Join(_) => {
                 self.compile_joins(JoinTree::of(relation)?, limit)
             }
@@ -226,7 +230,9 @@ impl<'a> ProgramCompiler<'a> {
             | Relation::Expand(_)
             | Relation::FirstOfEach { .. }
             | Relation::SetOperation(_) => self.compile_operator(relation),
-            Relation::GapFill(_) | Relation::Recursive(_) | Relation::LastStep { .. } => None,
+            Relation::Recursive(recursive) => self.compile_recursion(recursive),
+            Relation::LastStep { recursion, columns } => Some(read_last_step(*recursion, columns)),
+            Relation::GapFill(_) => None,
         }
     }
 
@@ -247,7 +253,7 @@ impl<'a> ProgramCompiler<'a> {
     }
 
     fn compile_limit(&mut self, limit: &Limit) -> Option<OpenPipeline> {
-        let mut pipeline = self.compile(&limit.input, Some(limit)).filter(|_| !limit.with_ties)?;
+        let mut pipeline = self.compile(&limit.input, Some(limit))?;
         let mut order = limit.order.clone();
         for key in &mut order {
             self.attach_subqueries(&mut pipeline, &mut key.expression)?;
@@ -266,7 +272,8 @@ impl<'a> ProgramCompiler<'a> {
             Some(count) => self.expression(count, &[]).filter(|_| !is_volatile(count)).map(Some),
             None => Some(None),
         };
-        Some(Box::new(RowCounts { skip: count(&limit.skip)?, fetch: count(&limit.fetch)? }))
+        let (skip, fetch) = (count(&limit.skip)?, count(&limit.fetch)?);
+        Some(Box::new(RowCounts { skip, fetch, with_ties: limit.with_ties }))
     }
 
     /// Joins the inputs one by one, always the one that promises the fewest rows, and those of left joins last.
@@ -294,6 +301,20 @@ impl<'a> ProgramCompiler<'a> {
             pipeline.columns.extend(best.columns);
             pipeline.steps.push(ProgramStep::Join(Box::new(best.step)));
         }
+    }
+
+    fn compile_full_join(&mut self, join: &Join) -> Option<OpenPipeline> {
+        let mut pipeline = self.compile(&join.left, None)?;
+        let (right, columns) = self.compile(&join.right, None)?.close(None)?;
+        let all = Vec::from_iter(0..columns.len());
+        let JoinChoice { step, columns, .. } =
+            JoinChoice::new(JoinSource::Nested(right), all, columns, &[]);
+        pipeline.columns.extend(columns);
+        let condition = |own| self.expression(own, &pipeline.columns).filter(|_| !is_volatile(own));
+        let left_conditions = Some(join.conditions.iter().map(condition).collect::<Option<_>>()?);
+        let step = JoinStep { left_conditions, is_full: true, ..step };
+        pipeline.steps.push(ProgramStep::Join(Box::new(step)));
+        Some(pipeline)
     }
 
     /// Adds the conditions and the computed columns whose columns are there, each condition as early as possible.
@@ -350,9 +371,10 @@ impl<'a> ProgramCompiler<'a> {
                 JoinChoice { size: ExpectedRows::RangeOfKeys, ..choice }
             }
             nested => {
-                let (pipeline, columns) = self.compile(nested, None)?.close(None)?;
+                let (nested, remaining) = filter_input(nested, conditions);
+                let (pipeline, columns) = self.compile(&nested, None)?.close(None)?;
                 let all = pipeline.outputs.clone();
-                JoinChoice::new(JoinSource::Nested(pipeline), all, columns, conditions)
+                JoinChoice::new(JoinSource::Nested(pipeline), all, columns, &remaining)
             }
         };
         for (id, value) in input.computed {
@@ -426,6 +448,11 @@ impl<'a> ProgramCompiler<'a> {
         id: ColumnId,
         value: &Scalar,
     ) -> Option<()> {
+        if value.kind == ScalarKind::RowSerial {
+            pipeline.columns.push((id, DataType::Int64));
+            pipeline.steps.push(ProgramStep::Number);
+            return Some(());
+        }
         let mut value = value.clone();
         self.attach_subqueries(pipeline, &mut value)?;
         let value = self.expression(&value, &pipeline.columns)?;
@@ -495,6 +522,7 @@ impl JoinChoice {
             computed: Vec::new(),
             paired_by: None,
             left_conditions: None,
+            is_full: false,
         };
         Self { step, columns, remaining: remaining.to_vec(), size: ExpectedRows::WithoutLookup }
     }

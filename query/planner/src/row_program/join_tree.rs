@@ -1,6 +1,6 @@
 //! Takes a tree of joins, filters and computed columns apart, so that its inputs can be read in any order.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use hypertide_sql::{
     binder::{
@@ -29,7 +29,7 @@ pub(super) struct JoinInput<'a> {
 }
 
 impl<'a> JoinTree<'a> {
-    /// Returns `None` if a condition is volatile, or if the relation has a full join.
+    /// Returns `None` if a condition is volatile.
     pub(super) fn of(relation: &'a Relation) -> Option<Self> {
         let mut tree = Self::default();
         tree.add(relation)?;
@@ -44,6 +44,7 @@ impl<'a> JoinTree<'a> {
                 self.add(input)?;
                 self.conditions.extend(self.split(conditions)?);
             }
+            Relation::Map { add, .. } if add.iter().any(is_serial) => self.inputs.push(whole),
             Relation::Map { input, add } if !add.iter().any(|(_, value)| is_volatile(value)) => {
                 self.add(input)?;
                 for (id, value) in add {
@@ -65,7 +66,7 @@ impl<'a> JoinTree<'a> {
                 }
                 JoinKind::Left => self.add_left_join(&join.left, &join.right, &join.conditions)?,
                 JoinKind::Right => self.add_left_join(&join.right, &join.left, &join.conditions)?,
-                JoinKind::Full => return None,
+                JoinKind::Full => self.inputs.push(whole),
             },
             _ => self.inputs.push(whole),
         }
@@ -87,6 +88,7 @@ impl<'a> JoinTree<'a> {
         if let Relation::Map { input, add } = relation
             && matches!(**input, Relation::Table(_))
             && relation.outer_columns().is_empty()
+            && !add.iter().any(is_serial)
         {
             relation = input;
             computed = add;
@@ -100,6 +102,28 @@ impl<'a> JoinTree<'a> {
         parts.iter_mut().for_each(|part| part.rename(&self.originals));
         (!parts.iter().any(is_volatile)).then_some(parts)
     }
+}
+
+/// Moves the conditions on the input of a relation below it, if it only numbers rows or calls functions for each. Also returns the others.
+pub(super) fn filter_input(relation: &Relation, conditions: &[Scalar]) -> (Relation, Vec<Scalar>) {
+    let (mut relation, mut remaining) = (relation.clone(), conditions.to_vec());
+    let input = match &mut relation {
+        Relation::Expand(expand) => &mut expand.input,
+        Relation::Map { input, add } if add.iter().all(is_serial) => input,
+        _ => return (relation, remaining),
+    };
+    let mut own = BTreeSet::new();
+    input.each_definition(&mut |id| _ = own.insert(id));
+    let conditions = remaining.extract_if(.., |one| one.outer_columns().is_subset(&own)).collect();
+    *input = Relation::Filter {
+        input: Box::new(std::mem::replace(input, Relation::OneRow)),
+        conditions,
+    };
+    (relation, remaining)
+}
+
+fn is_serial((_, value): &(ColumnId, Scalar)) -> bool {
+    value.kind == ScalarKind::RowSerial
 }
 
 pub(super) fn is_volatile(scalar: &Scalar) -> bool {

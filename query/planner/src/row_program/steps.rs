@@ -1,13 +1,19 @@
 //! The steps of a row program, and their execution. All rows between two steps are in memory, and few.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use arrow::{
     array::{
-        Array as _, ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array,
+        Array as _, ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, UInt32Array,
         new_empty_array, new_null_array,
     },
-    compute::{SortColumn, SortOptions, concat, concat_batches, filter, lexsort_to_indices, take},
+    compute::{
+        SortColumn, SortOptions, concat, concat_batches, filter, lexsort_to_indices, partition,
+        take,
+    },
     datatypes::Int64Type,
 };
 use datafusion::catalog::TableProvider;
@@ -22,6 +28,7 @@ use hypertide_sql::{
 use super::{
     key_tests::KeyTest,
     operator::OperatorStep,
+    recursion::RecursionStep,
     subprogram::{PerRowProgram, SubqueryStep},
 };
 use crate::{
@@ -51,6 +58,8 @@ pub(super) enum ProgramStep {
     Filter(CompiledExpression),
     /// Adds a column.
     Compute(CompiledExpression),
+    /// Adds a column with the positions of the rows.
+    Number,
     Subquery(Box<SubqueryStep>),
     Limit(Vec<(TypedValue, SortOptions)>, Box<RowCounts>),
 }
@@ -66,6 +75,8 @@ pub(super) struct JoinStep {
     pub(super) paired_by: Option<[TypedValue; 2]>,
     /// The conditions of a left join.
     pub(super) left_conditions: Option<Vec<CompiledExpression>>,
+    /// True if that join also keeps the rows of the source without a partner.
+    pub(super) is_full: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +90,9 @@ pub(super) enum JoinSource {
     Nested(Pipeline),
     PerRow(PerRowProgram),
     Operator(OperatorStep),
+    Recursion(RecursionStep),
+    /// The rows that the recursion with this number has found last.
+    LastStep(u32),
 }
 
 /// An expression whose values are compared.
@@ -93,10 +107,11 @@ pub(super) struct TypedValue {
 pub(super) struct RowCounts {
     pub(super) skip: Option<CompiledExpression>,
     pub(super) fetch: Option<CompiledExpression>,
+    pub(super) with_ties: bool,
 }
 
 /// Rows between two steps.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ProgramRows {
     pub(super) count: usize,
     pub(super) columns: Vec<ArrayRef>,
@@ -107,6 +122,8 @@ pub(super) struct ProgramRows {
 pub(super) struct ProgramRun<'a> {
     pub(super) execution: ExecutionValues<'a>,
     pub(super) ctx: Option<&'a QueryContext>,
+    /// The number of the innermost running recursion, and its last rows.
+    pub(super) last_step: Option<(u32, &'a ProgramRows)>,
 }
 
 impl Pipeline {
@@ -126,6 +143,10 @@ impl Pipeline {
                     ProgramStep::Compute(value) => {
                         let values = run.evaluate(value, &rows).await?;
                         rows.columns.push(values);
+                    }
+                    ProgramStep::Number => {
+                        rows.columns
+                            .push(Arc::new(Int64Array::from_iter_values((0..).take(rows.count))));
                     }
                     ProgramStep::Subquery(step) => Box::pin(step.add_to(&mut rows, run)).await?,
                     ProgramStep::Limit(order, counts) => {
@@ -164,7 +185,16 @@ impl JoinStep {
             pairs.extend(alone.into_iter().map(|row| (row, None)));
             pairs.sort_unstable();
         }
-        earlier.join(&found, &pairs)
+        let joined = earlier.join(&found, &pairs)?;
+        if !self.is_full {
+            return Ok(joined);
+        }
+        let paired: HashSet<u32> = pairs.iter().filter_map(|(_, other)| *other).collect();
+        let alone = (0..).take(found.count).filter(|row| !paired.contains(row));
+        let alone = UInt32Array::from_iter_values(alone);
+        let mut columns = earlier.take(&UInt32Array::new_null(alone.len()))?;
+        columns.extend(found.take(&alone)?);
+        ProgramRows::concat(&[joined, ProgramRows { count: alone.len(), columns }])
     }
 
     /// Returns the positions of the rows that may match, in ascending order.
@@ -240,6 +270,11 @@ impl JoinSource {
             }
             Self::Nested(pipeline) => pipeline.run(run).await?,
             Self::Operator(operator) => Box::pin(operator.run(run)).await?,
+            Self::Recursion(recursion) => Box::pin(recursion.run(run)).await?,
+            Self::LastStep(wanted) => match run.last_step {
+                Some((recursion, rows)) if recursion == *wanted => rows.clone(),
+                _ => return Err(needs_plan("the rows belong to an outer recursion")),
+            },
             Self::PerRow(program) => {
                 let (rows, pairs) = Box::pin(program.join(earlier, run)).await?;
                 return Ok((rows, Some(pairs)));
@@ -276,6 +311,8 @@ async fn limit_rows(
     run: ProgramRun<'_>,
 ) -> Result<ProgramRows, Error> {
     let (skip, fetch) = counts.evaluate(run).await?;
+    let skip = skip.min(rows.count);
+    let mut count = fetch.unwrap_or(usize::MAX).min(rows.count - skip);
     let mut positions = UInt32Array::from_iter_values((0..).take(rows.count));
     if !order.is_empty() && rows.count > 0 {
         let mut keys = Vec::with_capacity(order.len() + 1);
@@ -287,9 +324,13 @@ async fn limit_rows(
         // Equal rows keep their order.
         keys.push(SortColumn { values: Arc::new(positions), options: None });
         positions = lexsort_to_indices(&keys, None)?;
+        if counts.with_ties && count > 0 {
+            let later = positions.slice(skip + count - 1, rows.count + 1 - skip - count);
+            let keys = keys.iter().take(order.len()).map(|key| take(&key.values, &later, None));
+            let runs = partition(&keys.collect::<Result<Vec<_>, _>>()?)?.ranges();
+            count += runs.first().map_or(0, |equal| equal.len() - 1);
+        }
     }
-    let skip = skip.min(rows.count);
-    let count = fetch.unwrap_or(usize::MAX).min(rows.count - skip);
     Ok(ProgramRows { count, columns: rows.take(&positions.slice(skip, count))? })
 }
 
@@ -338,7 +379,18 @@ impl ProgramRows {
         Self { count: self.count, columns: positions.iter().map(column).collect() }
     }
 
-    fn filter(&self, passed: &BooleanArray) -> Result<Self, Error> {
+    /// Appends at least one list of rows with the same columns.
+    pub(super) fn concat(parts: &[Self]) -> Result<Self, Error> {
+        let column = |at: usize| {
+            let parts = parts.iter().filter_map(|rows| rows.columns.get(at));
+            concat(&parts.map(AsRef::as_ref).collect::<Vec<_>>())
+        };
+        let columns = (0..parts.first().map_or(0, |rows| rows.columns.len())).map(column);
+        let count = parts.iter().map(|rows| rows.count).sum();
+        Ok(Self { count, columns: columns.collect::<Result<_, _>>()? })
+    }
+
+    pub(super) fn filter(&self, passed: &BooleanArray) -> Result<Self, Error> {
         let columns = self.columns.iter().map(|values| filter(values, passed));
         Ok(Self { count: passed.true_count(), columns: columns.collect::<Result<_, _>>()? })
     }

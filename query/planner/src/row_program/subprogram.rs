@@ -3,14 +3,14 @@
 //! The last kind is a correlated subquery or a LATERAL item. It takes these columns as further parameters, and runs for all their
 //! distinct values at the same time.
 
-use std::{borrow::Cow, collections::HashMap};
+use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
 use arrow::{
     array::{Array as _, AsArray as _, UInt32Array, new_empty_array},
-    compute::{concat, take},
+    compute::take,
     datatypes::DataType,
 };
-use datafusion::common::ScalarValue;
+use datafusion::common::{ScalarValue, utils::SingleRowListArrayBuilder};
 use futures::future::try_join_all;
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -56,8 +56,7 @@ pub(super) struct PerRowProgram {
 #[derive(Debug)]
 pub(super) struct SubqueryStep {
     rows: PerRowProgram,
-    /// True for ALL and false for ANY, over the values of their condition.
-    quantifier: Option<bool>,
+    value_of: fn(&ProgramRows) -> Result<ScalarValue, Error>,
     data_type: DataType,
 }
 
@@ -129,12 +128,7 @@ impl PerRowProgram {
             pairs.extend(range.map(|other| (row, Some(other))));
             check_pairs(pairs.len())?;
         }
-        let column = |at: usize| {
-            let parts = results.iter().filter_map(|rows| rows.columns.get(at));
-            concat(&parts.map(AsRef::as_ref).collect::<Vec<_>>())
-        };
-        let columns = (0..self.program.main.outputs.len()).map(column);
-        Ok((ProgramRows { count, columns: columns.collect::<Result<_, _>>()? }, pairs))
+        Ok((ProgramRows::concat(&results)?, pairs))
     }
 }
 
@@ -149,10 +143,7 @@ impl SubqueryStep {
             rows.columns.push(new_empty_array(&self.data_type));
             return Ok(());
         }
-        let values = results.iter().map(|own| match self.quantifier {
-            Some(is_all) => quantify(own, is_all),
-            None => only_value(own),
-        });
+        let values = results.iter().map(self.value_of);
         let values = ScalarValue::iter_to_array(values.collect::<Result<Vec<_>, _>>()?)?;
         rows.columns.push(take(&values, &UInt32Array::from(positions), None)?);
         Ok(())
@@ -182,7 +173,7 @@ impl ProgramCompiler<'_> {
             let is_read = |id: &ColumnId| part.kind == ScalarKind::Column(*id);
             let found = outer.iter().zip(first..).find(|((_, (id, _)), _)| is_read(id));
             if let Some(((_, (_, data_type)), at)) = found {
-                is_fit &= *data_type == parameter_type(part);
+                is_fit &= *data_type == plain_type(part.pg_type);
                 part.kind = ScalarKind::Parameter(at);
             }
         });
@@ -209,24 +200,27 @@ impl ProgramCompiler<'_> {
         };
         let id = self.new_column_id();
         let Subquery { relation, kind } = Subquery::clone(subquery);
-        let (relation, column, quantifier) = match kind {
-            SubqueryKind::Value(column) => (first_rows(relation, 2), Some(column), None),
-            SubqueryKind::Exists => (first_rows(relation, 1), None, None),
+        let is_array = matches!(kind, SubqueryKind::Array(_));
+        let (relation, column, value_of): (_, _, fn(&ProgramRows) -> _) = match kind {
+            SubqueryKind::Value(column) => (first_rows(relation, 2), Some(column), only_value),
+            SubqueryKind::Exists => (first_rows(relation, 1), None, only_value),
             SubqueryKind::Quantified { condition, all } => {
-                let add = vec![(id, *condition)];
-                (Relation::Map { input: Box::new(relation), add }, Some(id), Some(all))
+                let tested =
+                    Relation::Map { input: Box::new(relation), add: vec![(id, *condition)] };
+                match all {
+                    true => (tested, Some(id), |rows| quantify(rows, true)),
+                    false => (tested, Some(id), |rows| quantify(rows, false)),
+                }
             }
-            SubqueryKind::Array(_) => return None,
+            SubqueryKind::Array(column) => (relation, Some(column), all_values),
         };
         let (rows, mut columns) =
             self.compile_per_row(relation, Some(column.as_slice()), &pipeline.columns)?;
         let data_type = columns.pop().map_or(DataType::Boolean, |(_, own)| own);
+        let data_type = if is_array { DataType::new_list(data_type, true) } else { data_type };
         pipeline.columns.push((id, data_type.clone()));
-        pipeline.steps.push(ProgramStep::Subquery(Box::new(SubqueryStep {
-            rows,
-            quantifier,
-            data_type,
-        })));
+        let step = SubqueryStep { rows, value_of, data_type };
+        pipeline.steps.push(ProgramStep::Subquery(Box::new(step)));
         scalar.kind = ScalarKind::Column(id);
         Some(())
     }
@@ -245,9 +239,9 @@ pub(super) fn first_rows(input: Relation, count: i64) -> Relation {
     }))
 }
 
-/// Returns the type of a parameter that stands for an expression.
-pub(super) fn parameter_type(scalar: &Scalar) -> DataType {
-    catalog().arrow_type(PgType::of(scalar.pg_type.oid))
+/// Returns the form of a type without its modifier, which parameters have.
+pub(super) fn plain_type(pg_type: PgType) -> DataType {
+    catalog().arrow_type(PgType::of(pg_type.oid))
 }
 
 /// Visits all parts of the expressions of a relation, its inputs and its subqueries.
@@ -271,6 +265,12 @@ fn only_value(rows: &ProgramRows) -> Result<ScalarValue, Error> {
         (Some(values), 1) => Ok(ScalarValue::try_from_array(values, 0)?),
         (Some(_), _) => Err(needs_plan("a subquery has several rows")),
     }
+}
+
+/// Returns the value of `ARRAY(SELECT …)`.
+fn all_values(rows: &ProgramRows) -> Result<ScalarValue, Error> {
+    let values = rows.columns.first().ok_or_else(|| needs_plan("a subquery has no column"))?;
+    Ok(SingleRowListArrayBuilder::new(Arc::clone(values)).build_list_scalar())
 }
 
 /// Returns the value of ALL or ANY over the values of their condition.

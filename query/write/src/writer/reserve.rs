@@ -22,6 +22,7 @@ use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
 pub use lost_attempts::LostAttempts;
+pub use new_keys::OPTIMISTIC_ROWS_MAX;
 use row_wait::{ChunkPlaces, add_places};
 pub(super) use row_wait::{RowConflict, StatementPlaces};
 use tokio::task::JoinSet;

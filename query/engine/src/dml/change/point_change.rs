@@ -95,12 +95,9 @@ pub(super) async fn begin_beside_buffer(
     let plan = plan(session, &frame, ast, prepared, values).await;
     if let Some(plan) = plan.filter(|own| writer.can_search_buffer(&own.table)) {
         let key: Vec<_> = key_positions(&plan.table).into_iter().zip(plan.key.clone()).collect();
-        // A function in a rule may read any row.
-        let may_call = plan.table.columns.has_row_expressions()
-            && snapshot.image.catalog.routines().next().is_some();
         // After an error, the statement meets it again.
         match writer.find_buffered(&plan.table, &key) {
-            Ok(None) if !may_call => return Ok(Some(snapshot)),
+            Ok(None) if !plan.program.may_read_rows => return Ok(Some(snapshot)),
             Ok(Some(old)) if plan.program.is_plain && !writer.row_moves.watches(&plan.table) => {
                 if let Ok(ChangedRow::Updated(new)) = change_row(&frame, &plan, &old.row) {
                     let mut writer = session.take_writer()?;

@@ -54,15 +54,19 @@ pub(super) async fn find_visible(
     rows: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
     let seen = existing(frame, keys, writer, rows).await?;
-    // Each new key raises the oldest valid version, also one that was dropped and added again.
-    let may_have_new_key = frame.snapshot.view.as_ref().is_some_and(|view| {
-        view.catalog.table(keys.table.id).is_none_or(|then| then.version < keys.table.oldest)
-    });
-    if writer.repeats_reads && may_have_new_key {
+    if writer.repeats_reads && may_have_new_key(frame, keys.table) {
         let (present, _) = Box::pin(find_newest(frame, keys, writer, rows)).await?;
         check_seen(&present, &seen)?;
     }
     Ok(seen)
+}
+
+/// Returns true if a table may have got a key after the snapshot of REPEATABLE READ.
+pub(super) fn may_have_new_key(frame: &Frame, table: &Table) -> bool {
+    // Each new key raises the oldest valid version, also one that was dropped and added again.
+    let is_older = |then: &Table| then.version < table.oldest;
+    let view = frame.snapshot.view.as_ref();
+    view.is_some_and(|view| view.catalog.table(table.id).is_none_or(is_older))
 }
 
 /// Waits for transactions that are changing `old` rows with keys of `new` ones; see [`Writer::await_holders`].

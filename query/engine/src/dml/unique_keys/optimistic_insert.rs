@@ -15,6 +15,7 @@ use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
 
 use super::{
     Keyed, Policy, free_places,
+    key_holders::may_have_new_key,
     key_search::look_up_keys,
     replica_lookup::{ReplicaLookups, may_ask_replicas},
     table_keys::TableKeys,
@@ -42,7 +43,7 @@ impl Keyed<'_> {
                     )
             }
             None => {
-                frame.snapshot.view.is_none()
+                !may_have_new_key(frame, table)
                     && writer.may_assume_new_keys(table, rows)
                     && keys.lookups().is_some()
             }

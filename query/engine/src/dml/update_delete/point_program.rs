@@ -6,11 +6,12 @@ use arrow::{
     datatypes::DataType,
 };
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Catalog, Table};
 use hypertide_planner::{
     compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
     row_program::fixed_value,
 };
+use hypertide_proto::schema::ColumnType;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
@@ -21,11 +22,13 @@ use hypertide_sql::{
     lower::conjuncts,
     pg_types::pg_type::PgType,
 };
+use hypertide_system_catalog::user_types::types_of_table;
 use hypertide_write::row_checks::check_rows;
 
 use super::new_versions;
 use crate::{
     dml::unique_keys,
+    routines::effects::name_reach::may_name_objects,
     session::{
         Frame,
         point_changes::{PointPlan, PointProgram, RowKey},
@@ -34,7 +37,7 @@ use crate::{
     triggers::PlannedEvents,
 };
 
-/// Compiles a change; `None` unless it has this form, sets no unique key and fires no trigger.
+/// Compiles a change; `None` unless it has this form and sets no unique key.
 pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Option<PointProgram> {
     let (matching, assigned, has_foreign_keys) = match &change.action {
         Action::Update(rows) if !unique_keys::sets_key(table, &rows.assigned) => {
@@ -49,16 +52,20 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_) | ScalarKind::External(..));
     if matching.counts_identical
         || change.returning.as_ref().is_some_and(|own| own.query.relation.any(&mut reads_rows))
-        || PlannedEvents::of(&change.action).may_fire(table)
     {
         return None;
     }
+    let (events, catalog) = (PlannedEvents::of(&change.action), &frame.snapshot.image.catalog);
     let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
     Some(PointProgram {
         key: compile_key(frame, table, &query.relation)?,
         query: CompiledQuery::new(&query, frame.text_style(), &frame.ctx).ok()??,
         assigned,
-        is_plain: change.returning.is_none() && !row_rules && !has_foreign_keys,
+        is_plain: change.returning.is_none()
+            && !row_rules
+            && !has_foreign_keys
+            && !events.may_fire(table),
+        may_read_rows: events.may_read(catalog, table) || rules_may_read(catalog, table),
     })
 }
 
@@ -101,12 +108,19 @@ pub(crate) async fn compute_key(
         if own.is_signed_integer() || own.is_decimal() {
             values = convert_numbers(&values, &own)?;
         }
-        let has_one_form = own.is_decimal()
-            || (!own.is_floating() && key_kernel(PgType::of_column(column_type)).is_none());
         let value = ScalarValue::try_from_array(&values, 0).ok()?;
-        key.push((has_one_form && value.data_type() == own && !value.is_null()).then_some(value)?);
+        key.push(
+            (has_one_form(column_type) && value.data_type() == own && !value.is_null())
+                .then_some(value)?,
+        );
     }
     Some(key)
+}
+
+/// Returns true if equal values of a type are stored alike, so that a tombstone finds a row by any of them.
+pub(crate) fn has_one_form(column_type: ColumnType) -> bool {
+    let own = column_type.to_arrow();
+    own.is_decimal() || (!own.is_floating() && key_kernel(PgType::of_column(column_type)).is_none())
 }
 
 /// Converts numbers. One that is rounded finds a row that the condition of its statement then rejects.
@@ -116,6 +130,14 @@ fn convert_numbers(values: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> 
     } else {
         cast(values, data_type).ok()
     }
+}
+
+/// Returns true if a check, a generated column or a domain of a table may call a routine.
+fn rules_may_read(catalog: &Catalog, table: &Table) -> bool {
+    let owners = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
+    let mut texts = owners.flat_map(|id| catalog.stored_texts(id));
+    table.columns.has_row_expressions()
+        && texts.any(|stored| may_name_objects(catalog, &stored.content.text))
 }
 
 fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {

@@ -87,8 +87,8 @@ impl<'a> RowReplacement<'a> {
             Box::pin(bulk.write(writer, checks_keys)).await?;
             return Ok(changed);
         }
-        if let Some(chunk) = taken_from {
-            assert!(!sets_key, "a statement that sets keys has taken its row");
+        // A trigger may have changed a key.
+        if let Some(chunk) = taken_from.filter(|_| !sets_key || new.is_empty()) {
             for row in &new {
                 Box::pin(writer.put_taken_row(table, chunk, row, *deadline)).await?;
             }

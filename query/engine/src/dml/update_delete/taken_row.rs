@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{RecordBatch, new_null_array},
+    array::{ArrayRef, RecordBatch, new_null_array},
     datatypes::Schema,
 };
+use datafusion::common::ScalarValue;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use hypertide_meta::catalog::Chunk;
+use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::ids::ChunkId;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
@@ -22,7 +23,10 @@ use super::{
     point_program::{compute_key, key_positions},
     tombstones,
 };
-use crate::{dml::change::TableChange, session::point_changes::RowKey};
+use crate::{
+    dml::change::TableChange,
+    session::{Frame, point_changes::RowKey},
+};
 
 impl Reading<'_> {
     /// Reads each matching row once. If the writer has already deleted the only one, also returns its chunk.
@@ -78,29 +82,41 @@ async fn predict_tombstone(
     role: TombstoneRole,
 ) -> Result<Option<(Chunk, Tombstone)>, Error> {
     let TableChange { frame, table, values, is_changed_already, .. } = change;
-    let mut by = key_positions(table);
-    let mut columns = place_columns(table);
-    if !key.is_whole_condition
-        || (role == TombstoneRole::Change && columns != by)
-        || table.columns.keys.iter().any(|own| own.nulls_not_distinct)
-        || *is_changed_already
-        || frame.snapshot.view.is_some()
-        || !writer.may_assume_free_row(table)
-    {
+    if !key.is_whole_condition || *is_changed_already || !may_take_by_key(table, writer, role) {
         return Ok(None);
     }
     let Some(key) = compute_key(table, key, &frame.execution(values)).await else {
         return Ok(None);
     };
+    let key: Vec<_> = key.iter().map(ScalarValue::to_array).collect::<Result<_, _>>()?;
+    tombstone_by_key(frame, table, &key, role).await
+}
+
+/// Counts a write, and returns true if it may reserve rows by their primary key alone.
+pub(crate) fn may_take_by_key(table: &Table, writer: &Writer, role: TombstoneRole) -> bool {
+    (role != TombstoneRole::Change || place_columns(table) == key_positions(table))
+        && !table.columns.keys.iter().any(|own| own.nulls_not_distinct)
+        && writer.may_assume_free_row(table)
+}
+
+/// Returns the tombstone for the rows with these values in the columns of the primary key; `None` if they need several.
+pub(crate) async fn tombstone_by_key(
+    frame: &Frame,
+    table: &Arc<Table>,
+    key: &[ArrayRef],
+    role: TombstoneRole,
+) -> Result<Option<(Chunk, Tombstone)>, Error> {
+    let (mut by, mut columns) = (key_positions(table), place_columns(table));
+    let count = key.first().map_or(0, |values| values.len());
     columns.sort_unstable();
     columns.dedup();
     // A key with NULL is no place.
     let (mut fields, mut arrays) = (Vec::new(), Vec::new());
     for at in &columns {
         let field = table.columns.columns.get(*at).expect("it is a column's position").to_field();
-        arrays.push(match by.iter().zip(&key).find(|(own, _)| *own == at) {
-            Some((_, value)) => value.to_array()?,
-            None => new_null_array(field.data_type(), 1),
+        arrays.push(match by.iter().zip(key).find(|(own, _)| *own == at) {
+            Some((_, values)) => Arc::clone(values),
+            None => new_null_array(field.data_type(), count),
         });
         fields.push(field.with_nullable(true));
     }

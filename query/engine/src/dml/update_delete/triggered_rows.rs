@@ -60,8 +60,12 @@ pub(crate) async fn change_matching(
     let mut sink = TriggeredRows::new(change, firing, &reading.by, returning);
     let removes_keys = event == TriggerEvent::Delete || sets_key(table, &rows.assigned);
     let old_rows = |batch: &RecordBatch| own_columns(table, batch);
-    let mut matched =
-        sink.prepare_for(writer, reading.rows().await?, &old_rows, removes_keys).await?;
+    let matched;
+    (matched, sink.replacement.taken_from) = match sink.firing.uses_table() {
+        true => (reading.rows().await?, None),
+        false => reading.take_rows(writer).await?,
+    };
+    let mut matched = sink.prepare_for(writer, matched, &old_rows, removes_keys).await?;
     while let Some(batch) = matched.try_next().await? {
         sink.put_matched(writer, event, rows, &batch).await?;
     }
@@ -216,6 +220,9 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         removes_keys: bool,
     ) -> Result<RowStream, Error> {
         let MatchedStream { mut rows, is_bulk } = matched;
+        if self.replacement.taken_from.is_some() {
+            return Ok(rows);
+        }
         if is_bulk && !self.firing.uses_table() {
             self.replacement.use_spool(None).await?;
         }

@@ -32,6 +32,11 @@ pub(crate) fn names_in(text: &str) -> Option<BTreeSet<String>> {
     (!reach.is_open).then_some(names)
 }
 
+/// Returns true if a text may name a relation, a routine or a user's type.
+pub(crate) fn may_name_objects(catalog: &Catalog, text: &str) -> bool {
+    names_in(text).is_none_or(|names| !objects_named(catalog, &names).is_empty())
+}
+
 /// Returns the state that a routine may use. One that is not volatile reads tables at the snapshot of its caller.
 pub(crate) fn use_of_body(catalog: &Catalog, body: &str, is_volatile: bool) -> StateUse {
     let mut start = SqlEffects::default();

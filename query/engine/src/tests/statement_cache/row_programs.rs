@@ -106,6 +106,43 @@ const QUERIES: &[(&str, &str)] = &[
         "v.n, mail FROM (VALUES (1, 'a'), (2, NULL), (99, 'c')) v (id, n) JOIN c USING (id) WHERE id > # ORDER BY 1",
         "0|1|5|0",
     ),
+    ("code FROM c WHERE id < # ORDER BY code OFFSET 1 FETCH FIRST 2 ROWS WITH TIES", "30|9|2|0"),
+    ("customer FROM o WHERE customer > # ORDER BY customer FETCH FIRST ROW WITH TIES", "7|48|49"),
+    (
+        "id, ARRAY(SELECT password FROM o WHERE customer = c.id AND o.id < 110 ORDER BY o.id DESC) FROM c WHERE id < # ORDER BY 1",
+        "3|9|0|41",
+    ),
+    ("ARRAY(SELECT price FROM c WHERE id < # ORDER BY id), ARRAY(SELECT 1 WHERE false)", "3|9|0"),
+    (
+        "id, a.mail, b.password FROM (SELECT * FROM c WHERE id < 4) a FULL JOIN (SELECT * FROM o WHERE id BETWEEN # AND 5) b USING (id) ORDER BY 1",
+        "2|4|9|0",
+    ),
+    (
+        "a.id, b.id FROM (SELECT id FROM c WHERE id < #) a FULL JOIN (VALUES (1), (NULL)) b (id) ON a.id = b.id ORDER BY 1, 2",
+        "3|0|2",
+    ),
+    (
+        "o.id, n FROM o, generate_series(1, o.customer / 10) WITH ORDINALITY s (n, m) WHERE o.id IN (#, 3) AND m < 4 ORDER BY 1, 2",
+        "5|1|7|50",
+    ),
+    ("id, n FROM c, generate_series(id, 1, -1) n WHERE id = #", "3|1|99"),
+    (
+        "id, part FROM o LEFT JOIN unnest(string_to_array(password, '1')) part ON part <> '' WHERE id = # ORDER BY 2",
+        "212|1|9999",
+    ),
+    (
+        "* FROM (WITH RECURSIVE up AS (SELECT id, customer, 1 AS depth FROM o WHERE id = # UNION ALL \
+         SELECT o.id, o.customer, depth + 1 FROM up JOIN o ON o.id = up.customer WHERE depth < 9) SELECT * FROM up) s ORDER BY depth",
+        "1|50|9999|777",
+    ),
+    (
+        "* FROM (WITH RECURSIVE up (id) AS (SELECT id FROM o WHERE id IN (#, 2) UNION SELECT customer FROM up JOIN o USING (id)) SELECT * FROM up) s ORDER BY 1",
+        "1|50|14",
+    ),
+    (
+        "* FROM (WITH RECURSIVE up (n) AS (SELECT id FROM c WHERE id = 1 UNION ALL SELECT n + 1 FROM up WHERE n < #) SELECT sum(n) FROM up) s",
+        "5|63|200",
+    ),
 ];
 
 /// Changes whose source has a program.

@@ -25,14 +25,14 @@ use crate::{
     writer::{Members, Writer, undo::BufferedMark},
 };
 
-/// Greatest number of rows. For more, a second round costs less than the risk of a refusal.
-const ROWS_MAX: usize = 256;
+/// Greatest number of rows that are reserved beside a read. For more, a second round costs less than the risk of a refusal.
+pub const OPTIMISTIC_ROWS_MAX: usize = 256;
 
 impl Writer {
     /// Counts a write of rows, and returns true if it may [assume](Self::try_new_keys) that their keys are new.
     pub fn may_assume_new_keys(&self, table: &Table, rows: &RecordBatch) -> bool {
         self.may_reserve_beside_read(table)
-            && (1..=ROWS_MAX).contains(&rows.num_rows())
+            && (1..=OPTIMISTIC_ROWS_MAX).contains(&rows.num_rows())
             && self.context.backoff.admit_write(table.id, WriteAssumption::NewKeys)
     }
 
@@ -104,7 +104,7 @@ impl Writer {
     }
 
     /// Returns true if the transaction has certainly written no row with one of these places, which lie in its only chunk of the table.
-    fn lacks_places(&self, table: &Table, places: &[(Chunk, Tombstone)]) -> bool {
+    pub fn lacks_places(&self, table: &Table, places: &[(Chunk, Tombstone)]) -> bool {
         let [(chunk, reservation)] = places else { return false };
         let mut shares = self.shares.values().filter(|share| share.table.id == table.id);
         shares.all(|share| {
