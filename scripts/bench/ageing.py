@@ -1,4 +1,7 @@
-"""Compares the rate and the memory of a new table with those after a million updates, or after a million jobs of a queue."""
+"""Compares the rate and the memory of a new table with those after a million updates, or after a million jobs of a queue.
+
+These changes come in a burst of batches. The load is measured right after it, and again once its deleted rows are purged.
+"""
 
 import argparse
 import os
@@ -11,7 +14,9 @@ from pgbench import PgbenchScript
 from soak import resident_mib
 
 # Rows that each statement changes while the table ages. Single rows would take an hour.
-BATCH_ROWS = 50
+BATCH_ROWS = 500
+# Age at which data nodes purge deleted rows while further deletes arrive.
+PURGE_SECONDS = 120
 TAKE_JOBS = "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT {count} FOR UPDATE SKIP LOCKED)"
 TAKE_JOB = "DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)"
 
@@ -47,7 +52,8 @@ def main() -> None:
     parser.add_argument("--changes", type=page.positive, default=1_000_000, help="updates or jobs in between (default: %(default)s)")
     options = parser.parse_args()
     servers.clean_up_on_sigterm()
-    print(page.format_table(["Load", "New, each second", "Aged", "Ratio", "New, MiB", "Aged"], [], text_columns=1), end="")
+    titles = ["Load", "New, each second", "Right after", "Ratio", "Aged", "Ratio", "New, MiB", "Right after", "Aged"]
+    print(page.format_table(titles, [], text_columns=1), end="")
     for name in options.only or LOADS:
         with ExitStack() as cleanup:
             server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup)
@@ -55,8 +61,12 @@ def main() -> None:
             new, new_mib = measure(server, LOADS[name], options.seconds)
             for done in range(0, options.changes, BATCH_ROWS):
                 server.execute(*(statement.format(first=1 + done % 1000) for statement in LOADS[name].batch))
+            after, after_mib = measure(server, LOADS[name], options.seconds)
+            if options.seconds < PURGE_SECONDS:
+                LOADS[name].script.run(server, PURGE_SECONDS - options.seconds)
             aged, aged_mib = measure(server, LOADS[name], options.seconds)
-        print(f"| {name} | {new:,.0f} | {aged:,.0f} | {aged / new:.2f} | {new_mib} | {aged_mib} |", flush=True)
+        rates = f"{new:,.0f} | {after:,.0f} | {after / new:.2f} | {aged:,.0f} | {aged / new:.2f}"
+        print(f"| {name} | {rates} | {new_mib} | {after_mib} | {aged_mib} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -71,19 +71,22 @@ impl Client {
         if !held.is_zero() {
             return self.hold_counter(&sql, held).await;
         }
+        let upsert = format!(
+            "INSERT INTO counters VALUES (now(), {counter}, 1) ON CONFLICT (key) DO UPDATE SET value = counters.value + 1"
+        );
         if block {
             let by_name = format!(
                 "UPDATE counters SET value = value + 1 \
                  WHERE key = (SELECT key FROM counter_names WHERE name = md5('{counter}'))"
             );
-            return self
-                .block(&[if counter.is_multiple_of(3) { &by_name } else { &sql }], held)
-                .await;
+            let increment = match counter % 3 {
+                0 => &by_name,
+                1 => &upsert,
+                _ => &sql,
+            };
+            return self.block(&[increment], held).await;
         }
         // The two forms commit in different kinds of groups.
-        let upsert = format!(
-            "INSERT INTO counters VALUES (now(), {counter}, 1) ON CONFLICT (key) DO UPDATE SET value = counters.value + 1"
-        );
         let rows = self.changed(if counter.is_multiple_of(2) { &sql } else { &upsert }).await?;
         Ok(self.written(rows).await)
     }

@@ -23,7 +23,7 @@ pub(super) const UPSERTS: Workload = Workload {
 /// Blocks that seldom compete, so that they reserve their rows beside the read, and leave their syncs to the commit.
 pub(super) const BLOCKS: Workload = Workload {
     name: "blocks",
-    about: "transaction blocks increment many counters, by key or through an index",
+    about: "transaction blocks increment many counters, by key, by an upsert or through an index",
     times: Times::Spread,
     conduct: ClientConduct::Patient,
     mix: &[(Kind::BlockCount, 75), (Kind::Count, 2), (Kind::Counters, 23)],
