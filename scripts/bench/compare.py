@@ -7,6 +7,7 @@ import statistics
 import sys
 import tempfile
 import time
+from argparse import Namespace
 from contextlib import ExitStack
 from datetime import datetime, timezone
 from functools import partial
@@ -19,7 +20,6 @@ from servers import clean_up_on_sigterm
 from tuning import POSTGRES_SESSION, choose_form, choose_second_setting
 from workload import QUERIES, parameters
 
-BASELINE = "Baseline 3 + 3"
 CLUSTER = "Hypertide 3 + 3"
 OTHERS = {"PostgreSQL": PostgreSQL, "DuckDB": DuckDB, "ClickHouse": ClickHouse}
 ENGINES = {"Hypertide 1 + 1": partial(Hypertide, nodes=1), CLUSTER: partial(Hypertide, nodes=3), **OTHERS}
@@ -82,8 +82,6 @@ def measure_all(csv, queries, options):
     times = {name: {} for name in queries}
     answers = {}
     engines = [(title, start) for title, start in ENGINES.items() if title == CLUSTER or not options.alone]
-    if options.baseline:
-        engines.insert(1, (BASELINE, partial(Hypertide, nodes=3, binary=options.baseline)))
     for title, start in engines:
         with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
             print(f"{title}: loading", flush=True)
@@ -98,6 +96,28 @@ def measure_all(csv, queries, options):
                 print(f"  {name}: {times[name][title]:.2f} ms, {len(rows)} rows", flush=True)
                 if not same_rows(answers.setdefault(name, rows), rows):
                     sys.exit(f"{title} gives another answer to {name}:\n{rows[:3]}\ninstead of\n{answers[name][:3]}")
+    return times
+
+
+def measure_in_turns(csv: Path, queries: dict[str, str], options: Namespace) -> dict[str, tuple[float, float]]:
+    """Returns the median milliseconds of each query on the new binary and on the baseline. They take turns, since the machine's speed drifts."""
+    times = {}
+    with ExitStack() as cleanup:
+        engines = [Hypertide(csv, Path(cleanup.enter_context(tempfile.TemporaryDirectory())), cleanup, nodes=3, binary=binary)
+                   for binary in (os.environ["HYPERTIDE_BIN"], options.baseline)]
+        for name, sql in queries.items():
+            chance = random.Random(1)
+            values = parameters(chance, options.rows)
+            if not same_rows(*(sorted(tuple(map(comparable, row)) for row in engine.rows(engine.run(sql, values))) for engine in engines)):
+                sys.exit(f"the baseline gives another answer to {name}")
+            seconds: list[list[float]] = [[], []]
+            while len(seconds[0]) < options.runs and (len(seconds[0]) < 3 or sum(seconds[0]) < QUERY_SECONDS):
+                values = parameters(chance, options.rows)
+                for turn in chance.sample(range(2), 2):
+                    start = time.perf_counter()
+                    engines[turn].run(sql, values)
+                    seconds[turn].append(time.perf_counter() - start)
+            times[name] = (1000 * statistics.median(seconds[0]), 1000 * statistics.median(seconds[1]))
     return times
 
 
@@ -138,9 +158,12 @@ def main():
     with tempfile.TemporaryDirectory() as directory:
         csv = Path(directory) / "cpu.csv"
         call(os.environ["HYPERTIDE_BIN"], "bench", "gen", "--rows", str(options.rows), "--output", csv)
-        times = measure_all(csv, {name: queries[name] for name in options.only or queries}, options)
-    if options.baseline:
-        print_baseline("Milliseconds", {name: (own[CLUSTER], own[BASELINE]) for name, own in times.items()})
+        chosen = {name: queries[name] for name in options.only or queries}
+        if options.baseline:
+            print_baseline("Milliseconds", measure_in_turns(csv, chosen, options))
+            if options.alone:
+                return
+        times = measure_all(csv, chosen, options)
     if options.alone:
         return
     if options.only:
