@@ -51,6 +51,7 @@ mod contention;
 mod own_deletes;
 mod own_view;
 pub(crate) mod part_index;
+mod purge_times;
 mod removed;
 mod replica_map;
 mod reports;
@@ -64,6 +65,7 @@ mod witness;
 
 pub(crate) use own_deletes::OwnDeletes;
 use own_view::OwnViews;
+use purge_times::DeleteArrival;
 pub(crate) use removed::Presence;
 use removed::Removed;
 use replica_map::ReplicaMap;
@@ -172,9 +174,8 @@ struct Replica {
     commits: BTreeMap<Csn, Commit>,
     /// The deletes of `commits`. Each scan adds those that it sees, outside of the lock on the replicas.
     deletes: Arc<DeleteLog>,
-    /// Arrival time of each commit with deletes; `None` for those read from the chunk's file, which arrived before this
-    /// run.
-    deleted_at: BTreeMap<Csn, Option<Instant>>,
+    /// The commits with deletes that are not purged yet. Those from a file or a copy count as their last one.
+    deleted_at: BTreeMap<Csn, DeleteArrival>,
     /// Reservations of the commits after `known`. Those of `known` and earlier commits are no longer held in detail.
     reserved: BTreeMap<Csn, reserved::CommittedPlaces>,
     reserved_places: usize,
@@ -291,7 +292,9 @@ impl Replicas {
         replica.applied = stored.flushed;
         replica.forget_reserved(stored.deleted);
         if stored.deletes > 0 {
-            replica.deleted_at.insert(stored.deleted, None);
+            replica
+                .deleted_at
+                .insert(stored.deleted, DeleteArrival { at: None, cost: stored.deletes });
         }
     }
 
@@ -395,7 +398,9 @@ impl Replicas {
             replica.reserve(*csn, &parts);
             let commit = Commit::new(decision.txn, (*csn, prev), parts, now);
             if commit.deletes_cost > 0 {
-                replica.deleted_at.insert(*csn, Some(now));
+                replica
+                    .deleted_at
+                    .insert(*csn, DeleteArrival { at: Some(now), cost: commit.deletes_cost });
             }
             replica.commits.insert(*csn, Commit { durable, ..commit });
             replica.advance();
@@ -563,7 +568,8 @@ impl Replicas {
         replica.spec = Some(spec);
         if stored.deletes > 0 && stored.deleted > replica.stored.deleted {
             // The real age of these deletes is unknown, so their rows are kept as if the deletes had arrived now.
-            replica.deleted_at.insert(stored.deleted, Some(at));
+            let cost = stored.deletes.saturating_sub(replica.stored.deletes);
+            replica.deleted_at.insert(stored.deleted, DeleteArrival { at: Some(at), cost });
         }
         match reservations {
             Some(reservations) => replica.inherit_reserved(reservations, stored.flushed.csn),

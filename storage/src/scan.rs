@@ -10,6 +10,7 @@
 //! columns    the other columns are decoded, only where rows remain
 //! ```
 //!
+//! - Segments, blocks and rows that earlier scans found deleted are excluded, too (tombstone/dead_rows.rs).
 //! - Returned rows are visible at the snapshot and pass the predicate, as far as the segment has its columns.
 //! - A requested column of type `Dictionary(Int32, _)` is returned as stored, without copying the text of each row.
 //! - Memory is bounded by one block per column and the extents that hold them, whatever the size of the chunk.
@@ -34,7 +35,7 @@ mod top;
 
 use std::{ops::Range, sync::Arc};
 
-use arrow::{array::RecordBatch, datatypes::SchemaRef};
+use arrow::{array::RecordBatch, buffer::BooleanBuffer, datatypes::SchemaRef};
 use hypertide_proto::{
     ids::{ChunkId, Csn, TxnId},
     predicate::{Predicate, Term},
@@ -157,6 +158,8 @@ struct Candidate {
     /// Row ranges of matching series, in order; `None` if all rows may match.
     series: Option<Arc<Vec<Range<u64>>>>,
     indexed: IndexedRows,
+    /// The blocks whose rows are all deleted, as far as that is known.
+    dead: Option<BooleanBuffer>,
 }
 
 /// The remaining work of a scan.
@@ -295,11 +298,12 @@ impl Scan {
             && self.blocks.share_since(&segment, None) != PassingShare::None;
         if visible && predicate.may_pass(|column| segment.zone(column)) {
             let series = segment.rows_of_series(predicate).map(Arc::new);
-            if series.as_ref().is_none_or(|series| !series.is_empty()) {
+            let dead = self.blocks.dead_blocks(&segment);
+            if series.as_ref().is_none_or(|series| !series.is_empty()) && !are_all(dead.as_ref()) {
                 let indexed = self.look_up(&segment);
                 if !matches!(&indexed, IndexedRows::Listed(rows) if rows.is_empty()) {
                     self.stats.blocks += segment.block_count() as u64;
-                    return Some(Candidate { segment, series, indexed });
+                    return Some(Candidate { segment, series, indexed, dead });
                 }
             }
         }
@@ -312,11 +316,12 @@ impl Scan {
 
     /// Returns true if a block may hold a matching row; otherwise counts it as skipped.
     fn may_hold(&mut self, candidate: &Candidate, block: usize) -> bool {
-        let Candidate { segment, .. } = candidate;
+        let Candidate { segment, dead, .. } = candidate;
         let snapshot = self.request.snapshot;
         let visible = segment.block_csn_range(block).is_none_or(|(min, _)| min <= snapshot);
         let predicate = &self.request.predicate;
         let may = visible
+            && dead.as_ref().is_none_or(|dead| !dead.value(block))
             && self.blocks.share_since(segment, Some(block)) != PassingShare::None
             && !candidate.at(block).is_empty()
             && predicate.may_pass(|column| segment.block_zone(block, column));
@@ -380,6 +385,11 @@ impl Scan {
         self.stats.rows += batch.num_rows() as u64;
         Some(batch)
     }
+}
+
+/// Returns true if these blocks of a segment are all that it has.
+fn are_all(blocks: Option<&BooleanBuffer>) -> bool {
+    blocks.is_some_and(|blocks| blocks.count_set_bits() == blocks.len())
 }
 
 impl Candidate {

@@ -756,13 +756,13 @@ fn visible(view: View, stored: Option<Arc<DeleteLog>>, snapshot: Csn) -> Result<
     let own: Vec<Arc<Rows>> = own.into_iter().map(|(_, rows)| rows).collect();
     let committed = recent.iter();
     deletes.add_missing(committed.filter_map(|(csn, rows)| Some((*csn, rows.tombstone.as_ref()?))));
-    let mut logs: Vec<_> = stored.into_iter().chain([deletes]).collect();
+    let mut deletes = Deletes::at(snapshot, stored.into_iter().chain([deletes]));
     if let Some((views, earlier)) = own_views {
         let own = views.extend(earlier, &own)?;
-        logs.push(own.deletes);
+        deletes = deletes.with_own(own.deletes);
         recent.extend(own.rows.into_iter().map(|rows| (Csn(u64::MAX), rows)));
     }
-    Ok((recent, Deletes::at(snapshot, logs)))
+    Ok((recent, deletes))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -47,16 +47,17 @@ use crate::{
     segment::Segment,
 };
 
-mod dead_blocks;
+mod dead_rows;
+mod deletes;
 mod list;
 mod log;
 mod place_scope;
+mod run;
 
-pub use self::{list::Listed, place_scope::PlaceScope};
 pub(crate) use self::{
-    log::{DeleteLog, DeleteRun, Deletes},
-    place_scope::ScopedPlaces,
+    deletes::Deletes, log::DeleteLog, place_scope::ScopedPlaces, run::DeleteRun,
 };
+pub use self::{list::Listed, place_scope::PlaceScope};
 
 const MAGIC: [u8; 4] = *b"HTdl";
 const VERSION: u8 = 2;

@@ -70,7 +70,7 @@ impl OwnView {
         for tombstone in tombstones.filter(|tombstone| tombstone.takes_rows()) {
             if Arc::strong_count(&self.deletes) > 1 {
                 // The scan of an earlier statement is still open, and must not see this delete.
-                self.deletes = Arc::new(self.deletes.filtered(|_| true));
+                self.deletes = Arc::new(self.deletes.copy());
             }
             self.deletes.add_pending(tombstone)?;
         }
@@ -160,7 +160,7 @@ mod tests {
             update(&mut parts, round % 50);
             logs.push(Arc::downgrade(&view_of(&views, &parts).deletes));
         }
-        assert!(logs.iter().all(|log| log.upgrade().is_some_and(|log| log.cost() == 200)));
+        assert!(logs.iter().all(|log| log.upgrade().is_some_and(|log| log.cost(..) == 200)));
         assert_eq!(batches(&view_of(&views, &parts)), [Vec::from_iter(0..50)]);
     }
 
@@ -174,7 +174,7 @@ mod tests {
         update(&mut parts, 1);
         assert_eq!(batches(&view_of(&views, &parts)), [[2, 1]]);
         for earlier in [open, view_of(&views, &parts[..2])] {
-            assert_eq!((batches(&earlier), earlier.deletes.cost()), (vec![vec![1]], 1));
+            assert_eq!((batches(&earlier), earlier.deletes.cost(..)), (vec![vec![1]], 1));
         }
     }
 }

@@ -1,14 +1,10 @@
-//! Reservations of transactions in a chunk, and the time for which deleted rows are kept.
+//! Reservations of transactions in a chunk.
 //!
 //! The reservations of recent commits are kept, so that a transaction whose snapshot lacks such a commit is refused if
 //! it touches the same places. Commits whose reservations are no longer kept are at or below [`Replica::known`].
 //! A copy of the chunk inherits them, so that a move refuses no transaction that its source would accept.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use hypertide_proto::{
     ids::{ChunkId, Csn},
@@ -17,15 +13,12 @@ use hypertide_proto::{
 
 use super::{Commit, Replica, Replicas, Rows};
 use crate::{
-    PlaceScope, Tombstone, TombstoneRole, store::DELETES_COST_MAX, tables::RecentReservations,
-    tombstone::ScopedPlaces,
+    PlaceScope, Tombstone, TombstoneRole, tables::RecentReservations, tombstone::ScopedPlaces,
 };
 
 /// Maximum number of commits of a chunk whose reservations are kept, and of reserved places in all of them.
 const RESERVED_MAX: usize = 1 << 15;
 const RESERVED_PLACES_MAX: usize = 1 << 20;
-/// If a chunk has many deletes, a purge is worthwhile once it removes one of this many.
-const PURGED_SHARE: usize = 8;
 
 /// The places that a commit reserved. `None` stands for all in the scope.
 #[derive(Debug)]
@@ -62,60 +55,6 @@ impl Replicas {
             commits: commits.collect(),
             scopes,
         })
-    }
-
-    /// Returns the cost of the deletes whose rows have not been purged yet.
-    pub(crate) fn deletes_cost(&self, chunk: ChunkId) -> u64 {
-        let Some(replica) = self.chunks.get(&chunk) else { return 0 };
-        let recent = replica.commits.values().map(|commit| commit.deletes_cost);
-        replica.stored.deletes + recent.sum::<u64>()
-    }
-
-    /// Returns the last commit up to which all deletes of a chunk are older than `age`. Deletes from before the store
-    /// was opened count as if they had arrived at `opened`.
-    pub(crate) fn deletes_aged(
-        &self,
-        chunk: ChunkId,
-        age: Duration,
-        (opened, now): (Instant, Instant),
-    ) -> Csn {
-        let Some(replica) = self.chunks.get(&chunk) else { return Csn(0) };
-        let young =
-            |at: &Option<Instant>| now.saturating_duration_since(at.unwrap_or(opened)) < age;
-        let first = replica.deleted_at.iter().find(|(_, at)| young(at));
-        first.map_or(Csn(u64::MAX), |(csn, _)| Csn(csn.0.saturating_sub(1)))
-    }
-
-    /// Returns chunks whose deleted rows are due for a purge: all their deletes are older than `age`, or one is older
-    /// than twice that. The second condition keeps a chunk with a steady stream of deletes from being rewritten all the
-    /// time. If there are so many that more may soon be refused, it is enough that one of [`PURGED_SHARE`] is older than
-    /// `age`. Deletes after `held`, the oldest snapshot in use, are not due.
-    pub(crate) fn with_deletes(
-        &self,
-        age: Duration,
-        held: Csn,
-        times: (Instant, Instant),
-    ) -> Vec<ChunkId> {
-        let (opened, now) = times;
-        let old = |(csn, at): (&Csn, &Option<Instant>)| {
-            let since = now.saturating_duration_since(at.unwrap_or(opened));
-            *csn <= held && since >= age * 2
-        };
-        let waiting = |(_, replica): &(&ChunkId, &Replica)| {
-            let whole = replica.damaged.is_none() && replica.suspect.is_none();
-            replica.stored.deletes > 0 && whole && replica.removed.is_none()
-        };
-        let due = |(chunk, replica): &(&ChunkId, &Replica)| {
-            let aged = self.deletes_aged(**chunk, age, times);
-            let all_seen = replica.deleted_at.last_key_value().is_none_or(|(csn, _)| *csn <= held);
-            let many = || {
-                let purged = replica.deleted_at.range(..=aged.min(held)).count();
-                replica.stored.deletes >= DELETES_COST_MAX / 4
-                    && purged * PURGED_SHARE >= replica.deleted_at.len()
-            };
-            all_seen && aged == Csn(u64::MAX) || replica.deleted_at.iter().any(old) || many()
-        };
-        self.chunks.active().filter(waiting).filter(due).map(|(chunk, _)| *chunk).collect()
     }
 }
 
@@ -208,31 +147,4 @@ fn places(reserved: &CommittedPlaces) -> usize {
         ChangedPlaces::Listed(changed) => changed.len(),
     };
     reserved.all.as_ref().map_or(0, Vec::len) + changed
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::chunk::Stored;
-
-    const CHUNK: ChunkId = ChunkId(1);
-
-    #[test]
-    fn a_steady_stream_of_deletes_is_purged_by_age_and_earlier_by_number() {
-        let (start, age) = (Instant::now(), Duration::from_secs(60));
-        // Deletes one row in each second, and returns the second in which the first purge is due.
-        let due_after = |cost: u64| {
-            let mut replicas = Replicas::default();
-            replicas.restore(CHUNK, Stored::default());
-            (1..).find(|second| {
-                let now = start + Duration::from_secs(*second);
-                let replica = replicas.chunks.get_mut(&CHUNK).expect("it was restored");
-                replica.deleted_at.insert(Csn(*second), Some(now));
-                replica.stored.deletes = cost;
-                !replicas.with_deletes(age, Csn(u64::MAX), (start, now)).is_empty()
-            })
-        };
-        assert_eq!(due_after(1), Some(121));
-        assert_eq!(due_after(DELETES_COST_MAX / 4), Some(69));
-    }
 }

@@ -116,7 +116,7 @@ impl Work<'_> {
     fn replace_segments(&self, write: Write) -> Result<(), Error> {
         let Self { inner, chunk, ref file, .. } = *self;
         let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let deletes = file.deletes().filtered(|csn| csn > self.purged).to_run()?;
+        let deletes = file.deletes().to_run(self.purged.next()..)?;
         write_in_place(inner, chunk, file, Write { deletes, ..write })
     }
 }

@@ -40,7 +40,7 @@ const SORTED_BYTES: RangeInclusive<u64> = 1 << 20..=64 << 20;
 const SORTED_MEMORY_SHARE: u64 = 8;
 /// Time after which a rewrite that waits for memory fails. After half of it, less memory is enough.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(4);
-/// A file is rewritten if it is larger than its segments times this factor plus [`WASTE_BYTES_MIN`].
+/// A file is rewritten if it is larger than its contents times this factor plus [`WASTE_BYTES_MIN`].
 const WASTE_FACTOR: u64 = 2;
 /// Unused space that every file may have, in bytes.
 const WASTE_BYTES_MIN: u64 = 1 << 20;
@@ -137,8 +137,11 @@ pub(crate) fn shrink_wasteful(
     patience: Duration,
 ) -> Result<(), Error> {
     let Some(file) = inner.file(chunk)? else { return Ok(()) };
-    let used = file.manifest().bytes;
-    if inner.files.size(chunk)? <= used * WASTE_FACTOR + WASTE_BYTES_MIN {
+    let size = inner.files.size(chunk)?;
+    let fits = |used| size <= used * WASTE_FACTOR + WASTE_BYTES_MIN;
+    // Deletes count by their memory, since a new file has to index them again.
+    let used = file.manifest().bytes + file.deletes_bytes() as u64;
+    if fits(used) || fits(used + file.history_bytes()?) {
         return Ok(());
     }
     drop(file);
@@ -338,9 +341,9 @@ impl<'a> Work<'a> {
             draft.add(segment.key().segment, &file.encoded(&segment)?)?;
         }
         draft.copy_others(file)?;
-        let deletes = file.deletes().filtered(|csn| csn > self.purged);
-        draft.put_deletes(&deletes.to_run()?)?;
-        let header = self.header(&draft, rewritten, deletes.cost());
+        let deletes = file.deletes();
+        draft.put_deletes(&deletes.to_run(self.purged.next()..)?)?;
+        let header = self.header(&draft, rewritten, deletes.cost(self.purged.next()..));
         let replaced = inner.files.install(chunk, draft, &header)?;
         {
             let mut replicas = inner.replicas();

@@ -146,6 +146,11 @@ impl Blocks {
         self.deletes.as_ref().is_some_and(|deletes| deletes.concern_block(segment, block))
     }
 
+    /// Returns a bit for each block, which is set if all its rows are known to be deleted; `None` if nothing is known.
+    pub(super) fn dead_blocks(&self, segment: &Segment) -> Option<BooleanBuffer> {
+        self.deletes.as_ref()?.dead_blocks(segment)
+    }
+
     /// Judges by zone maps which rows of a block, or of a whole segment, were committed late enough.
     pub(super) fn share_since(&self, segment: &Segment, block: Option<usize>) -> PassingShare {
         self.since.as_ref().map_or(PassingShare::All, |since| since.share_of(segment, block))
@@ -257,8 +262,7 @@ impl Blocks {
         let Place { segment, block, series, indexed, .. } = place;
         // An index may exclude rows by other conditions than those in this name.
         let name = indexed.is_none().then(|| self.filter_name(place)).flatten();
-        if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block)))
-            || name.as_ref().is_some_and(|name| self.is_known_empty(name))
+        if name.as_ref().is_some_and(|name| self.is_known_empty(name))
             || (indexed.is_none() && self.is_excluded_by_bloom_filter(place, stats)?)
         {
             return Ok(None);
@@ -443,7 +447,7 @@ impl Blocks {
         }
         let Some(deletes) = self.deletes.clone() else { return Ok(()) };
         let csns = self.csns(place, stats)?;
-        let mut column = |name: &str| {
+        let column = |name: &str| {
             let found = segment.schema().column_with_name(name);
             let Some((position, stored)) = found else { return Ok(None) };
             match decoded.get(&position) {
@@ -451,12 +455,7 @@ impl Blocks {
                 None => self.decode(place, (position, stored.data_type().clone()), stats).map(Some),
             }
         };
-        if let Some(kept) = deletes.kept(&csns, Some(&left.bits()), &mut column)? {
-            left.and(kept.values());
-        }
-        if left.count() == 0 {
-            deletes.examine((segment.key(), *block), &csns, column)?;
-        }
+        left.and(&deletes.kept_in_block((segment, *block), &csns, &left.bits(), column)?);
         Ok(())
     }
 

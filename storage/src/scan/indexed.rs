@@ -5,7 +5,7 @@ use std::{borrow::Cow, cmp::Ordering, ops::Range, sync::Arc};
 use arrow::datatypes::DataType;
 use hypertide_proto::predicate::{Test, Value};
 
-use super::Scan;
+use super::{Scan, are_all};
 use crate::{
     IndexKey, exact,
     segment::{Segment, ValueIndex},
@@ -95,6 +95,9 @@ impl Scan {
         for segment in
             Arc::clone(&self.segments).iter().filter(|own| own.block_count() > UNINDEXED_BLOCKS_MAX)
         {
+            if are_all(self.blocks.dead_blocks(segment).as_ref()) {
+                continue;
+            }
             let mut key = IndexKey::of_column(column);
             if segment.schema().field_with_name(column).ok()?.data_type() == &DataType::Utf8 {
                 key = key.sorting_texts();

@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use hypertide_proto::ids::{ChunkId, Csn};
-use redb::{Durability, ReadableTable, TableHandle, WriteTransaction};
+use redb::{Durability, ReadableTable, ReadableTableMetadata, TableHandle, WriteTransaction};
 
 pub(crate) use self::staged_segment::StagedSegment;
 use super::{
@@ -367,6 +367,12 @@ impl ChunkFile {
     /// missing.
     pub(crate) fn history(&self, from: Csn, to: Point) -> Result<Option<History>, Error> {
         self.handle.read(|txn| history::read(&txn.open_table(tables::COMMITS)?, (from, to)))
+    }
+
+    /// Returns the space that the history of commits takes in the file, in bytes.
+    pub(crate) fn history_bytes(&self) -> Result<u64, Error> {
+        let stats = self.handle.read(|txn| Ok(txn.open_table(tables::COMMITS)?.stats()?))?;
+        Ok(stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes())
     }
 
     /// Returns the name of the `offset`-th segment to be written next.

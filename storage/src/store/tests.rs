@@ -97,6 +97,26 @@ fn file(store: &ChunkStore, chunk: ChunkId) -> Arc<ChunkFile> {
 }
 
 #[test]
+fn deletes_that_wait_for_their_purge_do_not_count_as_waste() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..10));
+    let listed = Some(Listed::of(&numbers(5..500_000)).expect("it is small"));
+    write(
+        &store,
+        CHUNK,
+        2,
+        vec![Tombstone { listed, ..delete(1, 0) }.encode().expect("it encodes")],
+    );
+    store.flush(&[]).expect("it is flushed");
+    assert!(store.inner.files.size(CHUNK).expect("it is there") > 2 << 20);
+    let generation = file(&store, CHUNK).manifest().generation;
+    store.merge(CHUNK).expect("it has nothing to do");
+    assert_eq!(file(&store, CHUNK).manifest().generation, generation);
+    assert_eq!(scan(&store, CHUNK, 2).expect("it is read"), 5);
+}
+
+#[test]
 fn a_merge_that_was_not_possible_is_tried_again_after_a_growing_pause() {
     let dir = directory();
     let store = ChunkStore::open(config(dir.path())).expect("it opens");
@@ -149,7 +169,7 @@ fn deletes_take_no_time_for_each_row_under_the_lock_on_all_replicas() {
     let dir = directory();
     let store = ChunkStore::open(config(dir.path())).expect("it opens");
     // Only a scan looks at single rows, after it has released the lock.
-    let indexed = || store.inner.replicas().view(CHUNK, Csn(9), None).deletes.cost();
+    let indexed = || store.inner.replicas().view(CHUNK, Csn(9), None).deletes.cost(..);
     write(&store, CHUNK, 1, rows(0..10));
     write(&store, CHUNK, 2, deletes(1, 0..5));
     assert_eq!((indexed(), store.inner.replicas().deletes_cost(CHUNK)), (0, 5));

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use arrow::{array::RecordBatch, datatypes::FieldRef};
+use arrow::{array::RecordBatch, datatypes::FieldRef, row::Rows};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -27,7 +27,7 @@ pub struct Listed {
 #[derive(Debug, Default)]
 pub(super) struct Values {
     pub(super) columns: Vec<FieldRef>,
-    pub(super) rows: Vec<Box<[u8]>>,
+    batches: Vec<Rows>,
 }
 
 /// Serialized form of [`Listed`].
@@ -40,6 +40,16 @@ struct Stored {
 
 /// Bytes that serialize as a byte string instead of a list of numbers.
 struct Blob(Bytes);
+
+impl Values {
+    pub(super) fn count(&self) -> usize {
+        self.batches.iter().map(Rows::num_rows).sum()
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = &[u8]> {
+        self.batches.iter().flat_map(Rows::iter).map(|row| row.data())
+    }
+}
 
 impl Listed {
     /// Lists the rows of a batch, whose columns must have the names that the chunk store uses.
@@ -77,12 +87,12 @@ impl Listed {
                 let rows = rows.map_err(|error| {
                     Error::Invalid(format!("cannot identify rows by these columns: {error}"))
                 })?;
-                values.rows.extend(rows.iter().map(|row| Box::from(row.as_ref())));
+                values.batches.push(rows);
                 values.columns = columns;
             }
         }
-        if values.rows.len() != self.rows as usize || (self.rows > 0 && values.columns.is_empty()) {
-            let (found, said) = (values.rows.len(), self.rows);
+        if values.count() != self.rows as usize || (self.rows > 0 && values.columns.is_empty()) {
+            let (found, said) = (values.count(), self.rows);
             let what = format!("a delete lists {found} rows instead of {said}");
             return Err(Error::Invalid(what));
         }

@@ -496,28 +496,49 @@ async fn deleted_rows_stay_out_of_every_way_to_read() {
 }
 
 #[tokio::test]
-async fn a_block_of_deleted_rows_is_skipped_from_the_second_scan_on_and_only_after_the_delete() {
+async fn rows_that_one_scan_found_deleted_are_hidden_only_from_snapshots_after_the_commit() {
     let dir = tempfile::tempdir().unwrap();
     let store = ChunkStore::open(StoreConfig { background: false, ..config(dir.path()) }).unwrap();
-    let rows: Vec<Row> = (0..100).map(|i| (i, "d1".into(), None)).collect();
+    // Two blocks.
+    let rows: Vec<Row> = (0..10_000).map(|i| (i, "d1".into(), None)).collect();
     store.prepare(txn(1), vec![part(1, 0, &rows)]).await.unwrap();
     store.decide(&[commit(1, 10, &[(1, 0)])]).unwrap();
     store.flush(&[]).unwrap();
+    // Returns the rows, and the segments and blocks that the last of many scans has skipped.
     let scanned = |request: ScanRequest| {
-        let mut scan = store.scan(request).unwrap();
-        let rows: usize = scan.by_ref().map(|batch| batch.unwrap().num_rows()).sum();
-        (rows, scan.stats().blocks_skipped)
+        let scans = (0..10).map(|_| {
+            let mut scan = store.scan(request.clone()).unwrap();
+            let rows: usize = scan.by_ref().map(|batch| batch.unwrap().num_rows()).sum();
+            (rows, scan.stats().segments_skipped, scan.stats().blocks_skipped)
+        });
+        let scans: Vec<_> = scans.collect();
+        assert!(scans.iter().all(|scan| scan.0 == scans[0].0), "{scans:?}");
+        scans[9]
     };
-    let gone = Gone { snapshot: 10, device: "d1".into(), until: 1000 };
-    store.prepare(txn(2), vec![delete(1, 0, &gone)]).await.unwrap();
-    let own = ScanRequest { own: Some(OwnParts::all(txn(2))), ..request(1, 15) };
-    assert_eq!(scanned(own), (0, 0));
-    assert_eq!(scanned(request(1, 15)), (100, 0), "the delete is not committed");
+    let until = |until| delete(1, 0, &Gone { snapshot: 10, device: "d1".into(), until });
+    let own =
+        |id, snapshot| ScanRequest { own: Some(OwnParts::all(txn(id))), ..request(1, snapshot) };
+
+    store.prepare(txn(2), vec![until(4_999)]).await.unwrap();
+    assert_eq!(scanned(own(2, 15)), (5_000, 0, 0));
+    assert_eq!(scanned(request(1, 15)), (10_000, 0, 0), "the delete is not committed");
     store.decide(&[commit(2, 20, &[(1, 10)])]).unwrap();
+
+    let later = Gone { snapshot: 20, device: "d1".into(), until: 8_999 };
+    store.prepare(txn(3), vec![delete(1, 0, &later)]).await.unwrap();
+    assert_eq!(scanned(own(3, 25)), (1_000, 0, 0));
+    assert_eq!(scanned(request(1, 25)), (5_000, 0, 0));
+    store.decide(&[commit(3, 30, &[(1, 20)])]).unwrap();
+    assert_eq!(scanned(request(1, 35)), (1_000, 0, 1), "deletes in memory count, too");
+
+    let last = Gone { snapshot: 30, device: "d1".into(), until: 9_999 };
+    store.prepare(txn(4), vec![delete(1, 0, &last)]).await.unwrap();
+    store.decide(&[commit(4, 40, &[(1, 30)])]).unwrap();
     store.flush(&[]).unwrap();
-    assert_eq!(scanned(request(1, 25)), (0, 0));
-    assert_eq!(scanned(request(1, 25)), (0, 1));
-    assert_eq!(scanned(request(1, 19)), (100, 0));
+    assert_eq!(scanned(request(1, 45)), (0, 1, 0));
+    assert_eq!(scanned(request(1, 39)), (1_000, 0, 1));
+    assert_eq!(scanned(request(1, 29)), (5_000, 0, 0));
+    assert_eq!(scanned(request(1, 19)), (10_000, 0, 0));
 }
 
 /// Creates a store whose chunks, from 1 on, have one segment each.

@@ -118,11 +118,9 @@ fn heritage(
     from: Csn,
 ) -> Result<Heritage, Error> {
     let mut heritage = Heritage::default();
-    let mut deletes = DeleteLog::default();
     if let Some((FileHeader { manifest, compression, .. }, log)) = stored {
         // Flushes may have added later ones since the picture was taken.
-        let flushed = from.next()..=manifest.flushed.csn;
-        deletes = log.filtered(|csn| flushed.contains(&csn));
+        heritage.deletes = log.to_run(from.next()..=manifest.flushed.csn)?;
         heritage.deleted = manifest.deleted;
         if whole {
             heritage.removed = manifest.removed;
@@ -136,9 +134,8 @@ fn heritage(
         }
     }
     heritage.deleted = heritage.deleted.max(last_reserved(recent));
-    let mut recent = recent.iter().flat_map(Commit::deletes);
-    recent.try_for_each(|delete| deletes.add(&delete))?;
-    heritage.deletes = deletes.to_run()?;
+    let recent: Vec<_> = recent.iter().flat_map(Commit::deletes).collect();
+    heritage.deletes.append(DeleteRun::of(&recent)?);
     Ok(heritage)
 }
 

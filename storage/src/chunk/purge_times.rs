@@ -1,0 +1,115 @@
+//! The time for which a chunk keeps its deleted rows.
+
+use std::time::{Duration, Instant};
+
+use hypertide_proto::ids::{ChunkId, Csn};
+
+use super::{Replica, Replicas};
+use crate::store::DELETES_COST_MAX;
+
+/// If a chunk has many deletes, a purge is worthwhile once it removes their cost divided by this number.
+const PURGED_SHARE: u64 = 8;
+
+/// The deletes of a commit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DeleteArrival {
+    /// `None` if they arrived before the store was opened.
+    pub(super) at: Option<Instant>,
+    pub(super) cost: u64,
+}
+
+impl DeleteArrival {
+    fn age(&self, (opened, now): (Instant, Instant)) -> Duration {
+        now.saturating_duration_since(self.at.unwrap_or(opened))
+    }
+}
+
+impl Replicas {
+    /// Returns the cost of the deletes whose rows have not been purged yet.
+    pub(crate) fn deletes_cost(&self, chunk: ChunkId) -> u64 {
+        let Some(replica) = self.chunks.get(&chunk) else { return 0 };
+        let recent = replica.commits.values().map(|commit| commit.deletes_cost);
+        replica.stored.deletes + recent.sum::<u64>()
+    }
+
+    /// Returns the last commit up to which all deletes of a chunk are older than `age`. Deletes from before the store
+    /// was opened count as if they had arrived at `opened`.
+    pub(crate) fn deletes_aged(
+        &self,
+        chunk: ChunkId,
+        age: Duration,
+        times: (Instant, Instant),
+    ) -> Csn {
+        let Some(replica) = self.chunks.get(&chunk) else { return Csn(0) };
+        let first = replica.deleted_at.iter().find(|(_, deletes)| deletes.age(times) < age);
+        first.map_or(Csn(u64::MAX), |(csn, _)| Csn(csn.0.saturating_sub(1)))
+    }
+
+    /// Returns chunks whose deleted rows are due for a purge: all their deletes are older than `age`, or the first is older
+    /// than twice that. The second condition keeps a chunk with a steady stream of deletes from being rewritten all the
+    /// time. If there are so many that more may soon be refused, it is enough that one of [`PURGED_SHARE`] is older than
+    /// `age`. Deletes after `held`, the oldest snapshot in use, are not due.
+    pub(crate) fn with_deletes(
+        &self,
+        age: Duration,
+        held: Csn,
+        times: (Instant, Instant),
+    ) -> Vec<ChunkId> {
+        let old =
+            |(csn, deletes): (&Csn, &DeleteArrival)| *csn <= held && deletes.age(times) >= age * 2;
+        let waiting = |(_, replica): &(&ChunkId, &Replica)| {
+            let whole = replica.damaged.is_none() && replica.suspect.is_none();
+            replica.stored.deletes > 0 && whole && replica.removed.is_none()
+        };
+        let due = |(chunk, replica): &(&ChunkId, &Replica)| {
+            let aged = self.deletes_aged(**chunk, age, times);
+            let all_seen = replica.deleted_at.last_key_value().is_none_or(|(csn, _)| *csn <= held);
+            let many = || {
+                let cost_up_to = |last| -> u64 {
+                    replica.deleted_at.range(..=last).map(|(_, deletes)| deletes.cost).sum()
+                };
+                replica.stored.deletes >= DELETES_COST_MAX / 4
+                    && cost_up_to(aged.min(held)) * PURGED_SHARE >= cost_up_to(Csn(u64::MAX))
+            };
+            let is_overdue = replica.deleted_at.first_key_value().is_some_and(old);
+            all_seen && aged == Csn(u64::MAX) || is_overdue || many()
+        };
+        self.chunks.active().filter(waiting).filter(due).map(|(chunk, _)| *chunk).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk::Stored;
+
+    const CHUNK: ChunkId = ChunkId(1);
+
+    /// Deletes rows of the given cost in each second, and returns the second in which the first purge is due.
+    fn first_purge(cost_in: impl Fn(u64) -> u64) -> Option<u64> {
+        let (start, age) = (Instant::now(), Duration::from_secs(60));
+        let mut replicas = Replicas::default();
+        replicas.restore(CHUNK, Stored::default());
+        (1..).find(|second| {
+            let (now, cost) = (start + Duration::from_secs(*second), cost_in(*second));
+            let replica = replicas.chunks.get_mut(&CHUNK).expect("it was restored");
+            replica.deleted_at.insert(Csn(*second), DeleteArrival { at: Some(now), cost });
+            replica.stored.deletes += cost;
+            !replicas.with_deletes(age, Csn(u64::MAX), (start, now)).is_empty()
+        })
+    }
+
+    #[test]
+    fn a_steady_stream_of_deletes_is_purged_by_age_and_earlier_by_number() {
+        assert_eq!(first_purge(|_| 1), Some(121));
+        assert_eq!(first_purge(|_| DELETES_COST_MAX / 128), Some(69));
+    }
+
+    #[test]
+    fn small_old_deletes_do_not_start_the_purge_of_a_young_burst() {
+        assert_eq!(
+            first_purge(|second| if second == 40 { DELETES_COST_MAX / 2 } else { 1 }),
+            Some(100)
+        );
+    }
+}

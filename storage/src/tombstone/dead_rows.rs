@@ -1,0 +1,100 @@
+//! Rows of segments that are known to be deleted, so that scans pass over them until a purge removes them.
+//!
+//! A small table that changes all the time consists mostly of such rows. Without these findings, each scan would compare all
+//! versions of the last minutes with the deletes. A block is examined once its deleted rows have cost scans as much as the
+//! examination does, so that this at most doubles their work.
+
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use arrow::buffer::BooleanBuffer;
+use hypertide_proto::ids::Csn;
+
+use crate::segment::{Segment, SegmentKey};
+
+/// Number of comparisons of rows that take as long as the visit of a block.
+const VISIT_COST: usize = 128;
+
+/// Findings about the segments of one chunk, by block. They are dropped with its log of deletes, at the next purge.
+#[derive(Debug, Default)]
+pub(super) struct DeadRows(Mutex<HashMap<SegmentKey, Vec<BlockFinding>>>);
+
+#[derive(Clone, Debug, Default)]
+struct BlockFinding {
+    /// The finding holds at this and all later snapshots.
+    since: Csn,
+    /// The rows that may be visible; `None` for all.
+    alive: Option<BooleanBuffer>,
+    /// True if there are none.
+    is_dead: bool,
+    /// Comparisons that scans have spent on other deleted rows.
+    wasted: usize,
+}
+
+impl DeadRows {
+    fn lock(&self) -> MutexGuard<'_, HashMap<SegmentKey, Vec<BlockFinding>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<T>(
+        &self,
+        (segment, block): (&Segment, usize),
+        change: impl FnOnce(&mut BlockFinding) -> T,
+    ) -> T {
+        let mut all = self.lock();
+        let unexamined = || vec![BlockFinding::default(); segment.block_count()];
+        let findings = all.entry(segment.key()).or_insert_with(unexamined);
+        change(findings.get_mut(block).expect("the segment has this block"))
+    }
+
+    /// Returns a bit for each block, which is set if none of its rows is visible; `None` if nothing is known.
+    pub(super) fn dead_blocks(&self, segment: &Segment, snapshot: Csn) -> Option<BooleanBuffer> {
+        let is_dead = |finding: &BlockFinding| finding.is_dead && finding.since <= snapshot;
+        Some(self.lock().get(&segment.key())?.iter().map(is_dead).collect())
+    }
+
+    /// Returns the rows of a block that may be visible; `None` for all.
+    pub(super) fn alive(
+        &self,
+        (segment, block): (&Segment, usize),
+        snapshot: Csn,
+    ) -> Option<BooleanBuffer> {
+        let all = self.lock();
+        let finding = all.get(&segment.key())?.get(block)?;
+        finding.alive.clone().filter(|_| finding.since <= snapshot)
+    }
+
+    /// Counts the deleted rows that a scan has compared. Returns true if that scan should examine the block.
+    pub(super) fn count_wasted(
+        &self,
+        (segment, block): (&Segment, usize),
+        snapshot: Csn,
+        deleted: usize,
+    ) -> bool {
+        let rows = segment.block_rows(block);
+        self.change((segment, block), |finding| {
+            // An older reader would find nothing new.
+            if snapshot < finding.since {
+                return false;
+            }
+            finding.wasted += deleted + VISIT_COST;
+            let is_due = finding.wasted as u64 >= rows.end - rows.start;
+            if is_due {
+                finding.wasted = 0;
+            }
+            is_due
+        })
+    }
+
+    /// Records that only the rows in `alive` may be visible at the snapshot `since` and later.
+    pub(super) fn note(&self, block: (&Segment, usize), since: Csn, alive: BooleanBuffer) {
+        let is_dead = alive.count_set_bits() == 0;
+        self.change(block, |finding| {
+            if finding.since <= since {
+                *finding = BlockFinding { since, alive: Some(alive), is_dead, wasted: 0 };
+            }
+        });
+    }
+}

@@ -1,0 +1,219 @@
+//! Compares rows with the deletes that a reader sees.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, UInt32Array},
+    buffer::BooleanBuffer,
+    compute::{filter_record_batch, take},
+    datatypes::FieldRef,
+    row::Rows,
+};
+use hypertide_proto::{ids::Csn, predicate::Term};
+
+use super::{Column, DeleteLog, Tombstone, converter, plain};
+use crate::{Error, scan::older, segment::Segment};
+
+/// The deletes that a scan sees. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deletes {
+    /// If the chunk has a file, its log comes first.
+    committed: Vec<Arc<DeleteLog>>,
+    /// Those of the reader's open transaction.
+    own: Option<Arc<DeleteLog>>,
+    /// Later deletes are ignored.
+    snapshot: Csn,
+}
+
+impl Deletes {
+    /// Returns the deletes of these logs that a reader at `snapshot` sees.
+    pub(crate) fn at(snapshot: Csn, logs: impl IntoIterator<Item = Arc<DeleteLog>>) -> Self {
+        Self { committed: logs.into_iter().collect(), own: None, snapshot }
+    }
+
+    /// Adds the deletes of the reader's open transaction.
+    pub(crate) fn with_own(self, own: Arc<DeleteLog>) -> Self {
+        Self { own: Some(own), ..self }
+    }
+
+    fn logs(&self) -> impl Iterator<Item = &Arc<DeleteLog>> {
+        self.committed.iter().chain(&self.own)
+    }
+
+    /// Returns true if the reader sees no delete.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.logs().all(|log| log.last_up_to(self.snapshot).is_none())
+    }
+
+    /// Returns true if they may delete rows of this segment.
+    pub(crate) fn concern(&self, segment: &Segment) -> bool {
+        self.any(segment.csn_range().0, |tombstone| tombstone.concerns(segment))
+    }
+
+    /// Returns true if they may delete rows of this block.
+    pub(crate) fn concern_block(&self, segment: &Segment, block: usize) -> bool {
+        let first = segment.block_csn_range(block).map_or(Csn(0), |(first, _)| first);
+        self.any(first, |tombstone| tombstone.concerns_block(segment, block))
+    }
+
+    /// Returns true if they may delete rows of their own transaction, for which `may_pass` judges a predicate.
+    pub(crate) fn concern_own(&self, may_pass: impl Fn(&[Term]) -> bool) -> bool {
+        self.any(Csn(0), |tombstone| may_pass(&tombstone.predicate.terms))
+    }
+
+    /// Returns a bit for each block, which is set if all its rows are known to be deleted; `None` if nothing is known.
+    pub(crate) fn dead_blocks(&self, segment: &Segment) -> Option<BooleanBuffer> {
+        self.committed.first()?.dead_rows.dead_blocks(segment, self.snapshot)
+    }
+
+    /// Returns the rows of a block that are in `among` and not deleted. It compares none that earlier scans found deleted.
+    /// The other arguments are those of [`Deletes::kept`].
+    pub(crate) fn kept_in_block(
+        &self,
+        block: (&Segment, usize),
+        csns: &[u64],
+        among: &BooleanBuffer,
+        mut column: impl FnMut(&str) -> Result<Option<ArrayRef>, Error>,
+    ) -> Result<BooleanBuffer, Error> {
+        let known = &self.committed.first().expect("a segment's file has a log").dead_rows;
+        let alive = known.alive(block, self.snapshot);
+        let among = alive.as_ref().map_or_else(|| among.clone(), |alive| among & alive);
+        let kept = self.kept_among(csns, &among, &mut column)?;
+        let deleted = among.count_set_bits() - kept.count_set_bits();
+        if deleted > 0 && known.count_wasted(block, self.snapshot, deleted) {
+            // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
+            let committed = Self { own: None, ..self.clone() };
+            let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
+            let alive = committed.kept_among(csns, &alive, &mut column)?;
+            let commits = committed.logs().filter_map(|log| log.last_up_to(self.snapshot));
+            known.note(block, commits.max().unwrap_or(self.snapshot), alive);
+        }
+        Ok(kept)
+    }
+
+    fn kept_among(
+        &self,
+        csns: &[u64],
+        among: &BooleanBuffer,
+        column: &mut Column<'_>,
+    ) -> Result<BooleanBuffer, Error> {
+        if among.count_set_bits() == 0 {
+            return Ok(among.clone());
+        }
+        let kept = self.kept(csns, Some(among), column)?;
+        Ok(kept.map_or_else(|| among.clone(), |kept| kept.values() & among))
+    }
+
+    /// Returns true if a delete may concern rows of which the oldest was committed at `first`.
+    fn any(&self, first: Csn, concerns: impl Fn(&Tombstone) -> bool) -> bool {
+        self.logs().any(|log| log.may_concern((first, self.snapshot), &concerns))
+    }
+
+    /// Returns a mask of the remaining rows, or `None` if all remain. Only rows in `among` are examined, the others
+    /// count as remaining. `csns` has the commit of each row, `column` returns the values of a column.
+    pub(crate) fn kept(
+        &self,
+        csns: &[u64],
+        among: Option<&BooleanBuffer>,
+        mut column: impl FnMut(&str) -> Result<Option<ArrayRef>, Error>,
+    ) -> Result<Option<BooleanArray>, Error> {
+        let among = ComparedRows::of(csns, among);
+        let mut gone = BooleanBuffer::new_unset(csns.len());
+        for log in self.logs() {
+            // The log is not locked while columns are read.
+            let (passing, tables) = log.tests_at(self.snapshot);
+            for delete in passing {
+                let Tombstone { snapshot, .. } = delete.tombstone;
+                let passed = delete.tombstone.passed(csns.len(), &mut column)?;
+                let early: BooleanBuffer = csns.iter().map(|csn| *csn <= snapshot.0).collect();
+                gone = &gone | &(&passed & &early);
+            }
+            for (number, columns) in tables.iter().enumerate() {
+                if let Some(rows) = among.rows(columns, &mut column)? {
+                    let deleted = self.listed((log.as_ref(), number), &rows, &among);
+                    gone = &gone | &deleted;
+                }
+            }
+        }
+        Ok((gone.count_set_bits() > 0).then(|| BooleanArray::new(!&gone, None)))
+    }
+
+    /// Returns the rows that are in a table of a log.
+    fn listed(
+        &self,
+        (log, table): (&DeleteLog, usize),
+        rows: &Rows,
+        among: &ComparedRows<'_>,
+    ) -> BooleanBuffer {
+        let (table, rows) = ((table, self.snapshot), rows.iter().map(|row| row.data()));
+        let Some(positions) = &among.positions else {
+            return log.are_listed(table, rows.zip(among.csns.iter().copied().map(Csn)));
+        };
+        let positions = || positions.values().iter().map(|position| *position as usize);
+        let csns = positions().map(|at| Csn(*among.csns.get(at).expect("each row has a commit")));
+        let listed = log.are_listed(table, rows.zip(csns));
+        let mut bits = BooleanBufferBuilder::new(among.csns.len());
+        bits.append_n(among.csns.len(), false);
+        positions().zip(&listed).for_each(|(at, is_listed)| bits.set_bit(at, is_listed));
+        bits.finish()
+    }
+
+    /// Removes deleted rows from batches that were committed together at `csn`.
+    pub(crate) fn leave(
+        &self,
+        batches: Vec<RecordBatch>,
+        csn: Csn,
+    ) -> Result<Vec<RecordBatch>, Error> {
+        let left = batches.into_iter().map(|batch| {
+            let csns = vec![csn.0; batch.num_rows()];
+            let column = |name: &str| Ok(batch.column_by_name(name).map(Arc::clone));
+            match self.kept(&csns, None, column)? {
+                None => Ok(batch),
+                Some(kept) => filter_record_batch(&batch, &kept).map_err(|error| {
+                    Error::Invalid(format!("cannot filter deleted rows: {error}"))
+                }),
+            }
+        });
+        left.collect()
+    }
+}
+
+/// The rows that are compared with listed ones.
+struct ComparedRows<'a> {
+    /// The commits of all rows.
+    csns: &'a [u64],
+    /// The positions of the rows to compare; `None` for all.
+    positions: Option<UInt32Array>,
+}
+
+impl<'a> ComparedRows<'a> {
+    fn of(csns: &'a [u64], among: Option<&BooleanBuffer>) -> Self {
+        // If most rows are compared, selecting them costs more than it saves.
+        let few = among.filter(|among| among.count_set_bits() * 2 < csns.len());
+        let positions = few.map(|among| among.set_indices_u32().collect());
+        Self { csns, positions }
+    }
+
+    /// Returns the rows in the encoding of the table; `None` if they cannot be equal to listed ones.
+    fn rows(&self, columns: &[FieldRef], column: &mut Column<'_>) -> Result<Option<Rows>, Error> {
+        let failed =
+            |error| Error::Invalid(format!("cannot compare rows with deleted ones: {error}"));
+        let mut arrays = Vec::with_capacity(columns.len());
+        for field in columns {
+            let array = match column(field.name())? {
+                Some(array) => array,
+                None => older(field, self.csns.len())?,
+            };
+            let array = match &self.positions {
+                Some(positions) => take(&array, positions, None).map_err(failed)?,
+                None => array,
+            };
+            let array = plain(&array)?;
+            if array.data_type() != field.data_type() {
+                return Ok(None);
+            }
+            arrays.push(array);
+        }
+        converter(columns)?.convert_columns(&arrays).map(Some).map_err(failed)
+    }
+}
