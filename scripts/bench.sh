@@ -15,6 +15,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   loads    small writes, upserts and dashboards
   ingest   COPY, Flight and bytes on disk
   queries  queries on compressed rows; the default with options
+  everyday queries that nobody tuned for, and single functions
   keys     reads and writes of ordinary tables by keys and indexes, and other spellings of some loads
   ageing   rate and memory of a table after a million updates or jobs
   tpcb     pgbench's built-in transactions, with 16 clients over three access nodes
@@ -29,7 +30,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | ageing | keys | large | soak | tpcb) programs=("$1") && shift ;;
+loads | ingest | ageing | everyday | keys | large | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

@@ -52,10 +52,10 @@ class RunningServer:
             sys.exit(f"{sql}\nreturned {len(found)} rows, {found[:3]}\ninstead of {len(rows)}, {list(rows[:3])}")
 
 
-def start_hypertide(binary: str, cleanup: ExitStack, nodes: int = 3) -> RunningServer:
-    """Starts `nodes` access nodes and as many data nodes, and connects to the first access node."""
+def start_hypertide(binary: str, cleanup: ExitStack, nodes: int = 3, access_nodes: int | None = None) -> RunningServer:
+    """Starts `nodes` data nodes and by default as many access nodes, and connects to the first access node."""
     directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-    output(binary, "cluster", "start", "--dir", directory, "--base-port", 0, "--access", nodes, "--data", nodes)
+    output(binary, "cluster", "start", "--dir", directory, "--base-port", 0, "--access", access_nodes or nodes, "--data", nodes)
     cleanup.callback(output, binary, "cluster", "stop", "--dir", directory)
     address = read_endpoints(directory, "pg")["a1"]
     return RunningServer(address, directory, True, cleanup.enter_context(connect(address)))
