@@ -73,7 +73,8 @@ impl SimpleExpression {
                 label_results(&mut bound, schema)?;
                 let [column] = bound.output.as_slice() else { return Ok(None) };
                 let Some(scalar) = only_value(bound.relation, column.id) else { return Ok(None) };
-                let compiler = NodeCompiler(&owned);
+                let compiler =
+                    NodeCompiler { frame: &owned, parameters: owned.statement.parameters.len() };
                 if scalar.any(&mut |part| compiler.needs_plan(part))
                     || compiler.reorders_calls(&scalar)
                 {
@@ -101,11 +102,14 @@ impl SimpleExpression {
         let owned = frame.clone();
         bind(frame, Vec::<Expr>::new(), vec![Some(source)], move |_, schema, environment| {
             let scalar = Binder::new(schema, environment).bind_conversion(target)?;
+            // The functions in the checks of a domain must see the writes of the session.
+            let compiler = NodeCompiler { frame: &owned, parameters: 1 };
+            let root = match scalar.any(&mut |part| compiler.needs_plan(part)) {
+                true => ValueNode::Computed(compiler.compile_whole(&scalar)?, Vec::new()),
+                false => compiler.compile(&scalar)?,
+            };
             Ok(Self {
-                root: ValueNode::Computed(
-                    CompiledExpression::for_routine(&scalar, owned.text_style(), &owned.ctx)?,
-                    Vec::new(),
-                ),
+                root,
                 pg_type: owned.user_types().base_type(target),
                 is_reusable: !scalar.any(&mut is_external),
                 is_pure: is_pure(&scalar),
@@ -119,12 +123,16 @@ fn is_pure(scalar: &Scalar) -> bool {
     !scalar.any(&mut |part| is_external(part) || is_volatile_call(part))
 }
 
-struct NodeCompiler<'a>(&'a Frame);
+struct NodeCompiler<'a> {
+    frame: &'a Frame,
+    /// Number of parameters that the expression has.
+    parameters: usize,
+}
 
 impl NodeCompiler<'_> {
     fn code_of(&self, part: &Scalar) -> Option<Arc<RoutineCode>> {
         let ScalarKind::External(udf, _) = &part.kind else { return None };
-        self.0.link.code_of(udf)
+        self.frame.link.code_of(udf)
     }
 
     fn has_calls(&self, scalar: &Scalar) -> bool {
@@ -174,14 +182,20 @@ impl NodeCompiler<'_> {
             }
     }
 
+    fn compile_whole(&self, scalar: &Scalar) -> Result<CompiledExpression, Error> {
+        CompiledExpression::for_routine(scalar, self.frame.text_style(), &self.frame.ctx)
+    }
+
     fn compile(&self, scalar: &Scalar) -> Result<ValueNode, Error> {
         if !self.is_node(scalar) {
             let mut rest = scalar.clone();
             let mut taken = Vec::new();
             self.take_nodes(&mut rest, &mut taken);
             let nodes = taken.iter().map(|part| Ok((part.pg_type, self.compile(part)?)));
-            let rest = CompiledExpression::for_routine(&rest, self.0.text_style(), &self.0.ctx)?;
-            return Ok(ValueNode::Computed(rest, nodes.collect::<Result<_, Error>>()?));
+            return Ok(ValueNode::Computed(
+                self.compile_whole(&rest)?,
+                nodes.collect::<Result<_, Error>>()?,
+            ));
         }
         let all = |parts: &[Scalar]| {
             parts.iter().map(|part| self.compile(part)).collect::<Result<Vec<_>, _>>()
@@ -209,7 +223,7 @@ impl NodeCompiler<'_> {
         if !self.is_node(scalar) {
             return scalar.each_operand_mut(&mut |operand| self.take_nodes(operand, taken));
         }
-        let kind = ScalarKind::Parameter(self.0.statement.parameters.len() + taken.len());
+        let kind = ScalarKind::Parameter(self.parameters + taken.len());
         let parameter = Scalar { kind, pg_type: PgType::of(scalar.pg_type.oid) };
         taken.push(std::mem::replace(scalar, parameter));
     }
