@@ -52,7 +52,7 @@ impl RunAggregateExec {
     pub fn replacing(aggregate: &AggregateExec) -> Option<Self> {
         let (keys, schema) = (aggregate.group_expr(), aggregate.schema());
         let mut key_types = schema.fields().iter().take(keys.expr().len());
-        let is_flat = |key: &DataType| key.is_primitive() || key.is_string();
+        let is_flat = |key: &DataType| key.is_primitive() || key.is_string() || key.is_binary();
         let is_plain = |function: &Arc<AggregateFunctionExpr>| {
             function.groups_accumulator_supported()
                 && function.order_bys().is_empty()

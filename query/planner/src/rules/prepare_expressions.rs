@@ -1,5 +1,5 @@
 //! Gives the expressions of a finished plan PostgreSQL's meaning: [AND and OR](super::short_circuit) guard their right side,
-//! and comparisons see [one NaN](super::nan_comparison).
+//! and comparisons see [one NaN](super::nan_comparison). Calls on numerics are [fused](fuse_numeric_calls).
 //!
 //! The new expressions hide facts from DataFusion, such as that a filter fixes a column. So this step follows all rules and
 //! DataFusion's check of the plan. An access node prepares its own part of a plan, and a data node a fragment. Sorts, windows
@@ -24,6 +24,7 @@ use datafusion::{
         projection::{ProjectionExec, ProjectionExpr},
     },
 };
+use hypertide_sql::functions::fuse_numeric_calls;
 
 use super::{
     Plan,
@@ -52,7 +53,8 @@ pub(crate) fn prepare_expression(
 ) -> Result<Transformed<PhysicalExprRef>> {
     unify_compared_nans(expr, input)?
         .transform_data(|expr| guarded(&expr))?
-        .transform_data(|expr| make_coalesce_lazy(expr, input))
+        .transform_data(|expr| make_coalesce_lazy(expr, input))?
+        .transform_data(fuse_numeric_calls)
 }
 
 /// Returns an operator with prepared expressions; `None` if none of them changes.

@@ -284,7 +284,7 @@ impl Arguments {
     }
 
     /// Returns the rows that are NULL because an argument is.
-    fn nulls(&self) -> Option<NullBuffer> {
+    pub(super) fn nulls(&self) -> Option<NullBuffer> {
         if self.takes_null {
             return None;
         }

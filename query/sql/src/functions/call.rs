@@ -80,7 +80,7 @@ pub(super) fn compute(
     let rows = arguments.first().map_or(0, |values| values.len());
     let arguments = arguments.into_iter().enumerate().map(|(at, array)| (array, at > 0));
     let arguments = Arguments::new(arguments.collect(), rows, function.takes_null, result)?;
-    (function.kernel)(&arguments)
+    function.compute(&arguments)
 }
 
 impl KernelCalls {

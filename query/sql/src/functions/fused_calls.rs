@@ -6,6 +6,10 @@
 //! ```text
 //! int4pl(int4mul(a, b), c)    =    fused(a, b, c) with the steps: argument, argument, int4mul, argument, int4pl
 //! ```
+//!
+//! Within a fused call, numerics pass between [short kernels](super::Function::short) as plain integers.
+
+pub(super) mod numeric_chains;
 
 use std::{
     collections::HashMap,
@@ -22,7 +26,10 @@ use datafusion::{
     },
 };
 
-use super::{KERNEL_PREFIX, find_function, kernel_udf};
+use super::{
+    Function, KERNEL_PREFIX, find_function, kernel_udf, number::short_columns::SHORT_FORM,
+    udf::kernel_of,
+};
 use crate::Error;
 
 /// Prefix of the names of fused calls. A hash of the steps follows, since DataFusion tells columns apart by their names.
@@ -67,8 +74,7 @@ pub fn fold_calls<T>(
 }
 
 fn is_fusible(function: &ScalarUDF) -> bool {
-    let kernel = function.name().strip_prefix(KERNEL_PREFIX).and_then(find_function);
-    kernel.is_some_and(|kernel| !kernel.volatile)
+    kernel_of(function).is_some_and(|kernel| !kernel.volatile)
 }
 
 fn has_call_depth(expr: &Expr, depth: usize) -> bool {
@@ -103,6 +109,8 @@ fn add_steps(expr: Expr, steps: &mut Vec<FusedStep>, arguments: &mut Vec<Expr>) 
 pub(super) struct FusedCalls {
     name: String,
     steps: Vec<FusedStep>,
+    /// The steps as they are computed.
+    shortened: Vec<FusedStep>,
     result: DataType,
     signature: Signature,
 }
@@ -122,12 +130,48 @@ impl FusedStep {
         Self::Call { kernel, operands, result }
     }
 
+    fn function(&self) -> Option<&'static Function> {
+        let Self::Call { kernel, .. } = self else { return None };
+        kernel_of(kernel)
+    }
+
     fn decode(field: &FieldRef) -> Option<Self> {
         let Some(call) = field.metadata().get(CALL_KEY) else { return Some(Self::Argument) };
         let (name, operands) = call.strip_prefix(KERNEL_PREFIX)?.rsplit_once('/')?;
         let kernel = kernel_udf(find_function(name)?, field.data_type().clone());
         Some(Self::call(kernel, operands.parse().ok()?))
     }
+}
+
+/// Lets short kernels pass numerics to each other in the short form, and computes `floor(a / b)` in one step.
+fn shorten(steps: &[FusedStep]) -> Vec<FusedStep> {
+    let name = |step: &FusedStep| step.function().map(|function| function.name);
+    let is_short = |step: &FusedStep| step.function().is_some_and(|own| own.short.is_some());
+    let mut shortened: Vec<FusedStep> = Vec::with_capacity(steps.len());
+    // For each value on the stack, the position of the step that computes it.
+    let mut sources: Vec<usize> = Vec::new();
+    for step in steps {
+        if let FusedStep::Call { operands, result, .. } = step {
+            if let Some(last) = shortened.last_mut()
+                && (name(last), name(step)) == (Some("numeric_div"), Some("numeric_floor"))
+            {
+                let both = find_function("numeric_div_floor").expect("the kernel exists");
+                *last = FusedStep::call(kernel_udf(both, result.data_type().clone()), 2);
+                continue;
+            }
+            for at in sources.split_off(sources.len() - operands) {
+                let source = shortened.get_mut(at).filter(|own| is_short(step) && is_short(own));
+                if let Some(FusedStep::Call { result, .. }) = source
+                    && *result.data_type() == DataType::LargeBinary
+                {
+                    *result = Arc::new(Field::new("", SHORT_FORM, true));
+                }
+            }
+        }
+        sources.push(shortened.len());
+        shortened.push(step.clone());
+    }
+    shortened
 }
 
 impl FusedCalls {
@@ -149,6 +193,7 @@ impl FusedCalls {
                 vec![TypeSignature::Nullary, TypeSignature::VariadicAny],
                 Volatility::Immutable,
             ),
+            shortened: shorten(&steps),
             steps,
         })
     }
@@ -201,13 +246,14 @@ impl ScalarUDFImpl for FusedCalls {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let mut arguments = call.args.into_iter();
         let mut stack = Vec::new();
-        for step in &self.steps {
+        for step in &self.shortened {
             let value = match step {
                 FusedStep::Argument => arguments
                     .next()
                     .ok_or_else(|| Error::of("XX000", "a fused call lacks an argument"))?,
                 FusedStep::Call { kernel, operands, result } => {
-                    kernel.invoke_with_args(ScalarFunctionArgs {
+                    // DataFusion would check the type of the result, which is not fixed for the short form.
+                    kernel.inner().invoke_with_args(ScalarFunctionArgs {
                         args: stack.split_off(stack.len() - operands),
                         // Kernels take the types from the values.
                         arg_fields: Vec::new(),

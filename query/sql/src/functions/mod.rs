@@ -36,7 +36,7 @@ pub use arguments::{Arguments, Output, Reader, Value};
 use arrow::array::ArrayRef;
 pub use datetime::time_bucket::bucket_series::{BucketSeries, invalid_gapfill_argument};
 pub use function_codec::{check_zone_rules, decode_function, encode_function};
-pub use fused_calls::fold_calls;
+pub use fused_calls::{fold_calls, numeric_chains::fuse_numeric_calls};
 pub use text_runs::long_runs;
 pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};
 
@@ -45,6 +45,9 @@ use crate::Error;
 /// Computes a function for all rows of a batch.
 pub type Kernel = fn(&Arguments) -> Result<ArrayRef, Error>;
 
+/// Computes the same as a [`Kernel`] by [short numerics](crate::pg_types::numeric::ShortNumeric); `None` if a row needs more, or is an error.
+pub type ShortKernel = fn(&Arguments) -> Option<ArrayRef>;
+
 /// A function that Hypertide can compute.
 #[derive(Clone, Copy, Debug)]
 pub struct Function {
@@ -52,6 +55,8 @@ pub struct Function {
     pub name: &'static str,
     /// Computes the values.
     pub kernel: Kernel,
+    /// Computes the usual values faster. Both kernels must then read and write numerics only as `Numeric` or `ShortNumeric`.
+    pub short: Option<ShortKernel>,
     /// True if the kernel takes the session's time zone and its other settings for texts as an additional last argument; see
     /// [`Arguments::text_style`].
     pub zoned: bool,
@@ -77,6 +82,7 @@ impl Function {
         Self {
             name,
             kernel,
+            short: None,
             zoned: false,
             zone_argument: None,
             kernel_argument: None,
@@ -85,6 +91,17 @@ impl Function {
             volatile: false,
             typed: false,
         }
+    }
+
+    /// Adds a faster kernel for the usual values.
+    #[must_use]
+    pub const fn short(self, short: ShortKernel) -> Self {
+        Self { short: Some(short), ..self }
+    }
+
+    /// Computes the values by the faster kernel that can.
+    fn compute(&self, args: &Arguments) -> Result<ArrayRef, Error> {
+        self.short.and_then(|short| short(args)).map_or_else(|| (self.kernel)(args), Ok)
     }
 
     /// Adds the session's time zone as last argument.

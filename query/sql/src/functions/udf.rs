@@ -58,6 +58,11 @@ pub fn kernel_call(function: &'static Function, arguments: Vec<Expr>, result: Da
     udf_in_zone(function, result, zone).call(arguments)
 }
 
+/// Returns the kernel of a function of DataFusion; `None` if it is another function.
+pub(super) fn kernel_of(function: &ScalarUDF) -> Option<&'static Function> {
+    Some(function.inner().downcast_ref::<KernelFunction>()?.function)
+}
+
 /// Returns the time zone on which a call of a kernel depends.
 pub(super) fn used_zone(function: &ScalarUDF) -> Option<&UsedZone> {
     function.inner().downcast_ref::<KernelFunction>()?.zone.as_ref()
@@ -110,7 +115,7 @@ impl ScalarUDFImpl for KernelFunction {
             return Ok(ColumnarValue::Array(values));
         }
         let arguments = Arguments::new(arrays, rows, self.function.takes_null, result)?;
-        let values = (self.function.kernel)(&arguments)?;
+        let values = self.function.compute(&arguments)?;
         Ok(match one {
             true => ColumnarValue::Scalar(unify_nan(ScalarValue::try_from_array(&values, 0)?)),
             false => ColumnarValue::Array(values),

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::datatypes::DataType;
 use datafusion::{
     common::Column,
-    functions_aggregate::expr_fn::{count, first_value},
+    functions_aggregate::expr_fn::count,
     logical_expr::{
         Aggregate as AggregatePlan, Expr, GroupingSet, JoinType, LogicalPlan, SortExpr,
     },
@@ -101,8 +101,9 @@ impl Lowering<'_> {
             let by = self.key(&rows, value.clone(), key.pg_type)?;
             let same = by == value || is_float(key.pg_type);
             let column = grouping.keys.add(by);
-            let first =
-                |grouping: &mut Grouping| grouping.aggregates.add(first_value(value, Vec::new()));
+            let first = |grouping: &mut Grouping| {
+                grouping.aggregates.add(first_value_by(value, Vec::new()))
+            };
             results.push((*id, if same { column } else { first(&mut grouping) }));
         }
         for (id, call) in &aggregate.aggregates {
@@ -184,7 +185,7 @@ impl Lowering<'_> {
         for column in rows.domain.values() {
             grouping.keys.add(Expr::Column(column.column.clone()));
         }
-        // Keys are equal within a group, so comparing them only costs time. Without any order, the functions are slower still.
+        // Keys are equal within a group, so comparing them only costs time.
         let first = order.iter().position(|by| !grouping.keys.contains(&by.expr));
         let (_, order) = order.split_at(first.unwrap_or(0));
         let mut results = Vec::new();

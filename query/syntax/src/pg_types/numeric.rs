@@ -1,6 +1,6 @@
 //! PostgreSQL's type `numeric`: decimal numbers of any size, each with a display scale of its own.
 //!
-//! Values that fit 128 bits, which is the usual case, are computed without allocation.
+//! Values that fit 128 bits, which is the usual case, are computed without allocation. Whole columns are computed as [`ShortNumeric`].
 
 mod arithmetic;
 mod compact;
@@ -8,6 +8,7 @@ mod conversion;
 mod decimal;
 mod exponential;
 mod fixed_point;
+mod short;
 mod text;
 mod wide_integer;
 mod wire;
@@ -16,6 +17,7 @@ use std::cmp::Ordering;
 
 pub use conversion::{SqlInteger, out_of_range};
 use decimal::Decimal;
+pub use short::ShortNumeric;
 use wide_integer::Rounding;
 
 use crate::Error;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use arrow::{
     array::{
         Array, ArrayData, ArrayRef, AsArray, BinaryArray, BinaryBuilder, IntervalMonthDayNanoArray,
-        LargeBinaryBuilder, ListArray, PrimitiveArray, make_array,
+        LargeBinaryArray, ListArray, PrimitiveArray, make_array,
     },
     buffer::{Buffer, MutableBuffer, NullBuffer, OffsetBuffer},
     compute::cast,
@@ -33,7 +33,7 @@ use arrow::{
 };
 use hypertide_proto::schema::stored_type;
 
-use super::numeric::Numeric;
+use super::numeric::{Numeric, ShortNumeric};
 use crate::Error;
 
 /// Bit in the number of elements that tells that some are NULL.
@@ -83,18 +83,18 @@ pub fn from_stored(array: &ArrayRef, data_type: &DataType) -> Result<ArrayRef, E
         own if own == array.data_type() => Arc::clone(array),
         DataType::Decimal128(..) => with_precision_of(Arc::clone(array), data_type),
         DataType::LargeBinary => {
-            let mut builder = LargeBinaryBuilder::with_capacity(array.len(), 0);
-            let mut wire = Vec::new();
+            let (mut wire, mut offsets) = (Vec::new(), Vec::with_capacity(array.len() + 1));
+            offsets.push(0);
             for value in binary(array)? {
-                let Some(value) = value else {
-                    builder.append_null();
-                    continue;
-                };
-                wire.clear();
-                Numeric::from_compact(value)?.write_wire(&mut wire);
-                builder.append_value(&wire);
+                match value.map(|value| (value, ShortNumeric::from_compact(value))) {
+                    Some((_, Some(short))) => short.write_wire(&mut wire),
+                    Some((value, None)) => Numeric::from_compact(value)?.write_wire(&mut wire),
+                    None => {}
+                }
+                offsets.push(wire.len() as i64);
             }
-            Arc::new(builder.finish())
+            let offsets = OffsetBuffer::new(offsets.into());
+            Arc::new(LargeBinaryArray::new(offsets, wire.into(), array.nulls().cloned()))
         }
         DataType::Interval(IntervalUnit::MonthDayNano) => {
             let values = binary(array)?.iter().map(|value| value.map(interval_of).transpose());
@@ -334,8 +334,7 @@ mod tests {
     fn values_come_back() {
         let numerics = [Some("1.50"), None, Some("-1e20"), Some("NaN"), Some("0")];
         let wire = |text: &str| Numeric::parse(text).expect("it is one").to_wire();
-        let numerics: arrow::array::LargeBinaryArray =
-            numerics.iter().map(|text| text.map(wire)).collect();
+        let numerics: LargeBinaryArray = numerics.iter().map(|text| text.map(wire)).collect();
         let interval = IntervalMonthDayNano::new(-1, 40, -5_000_000_000);
         let intervals: ArrayRef = Arc::new(IntervalMonthDayNanoArray::from(vec![
             Some(interval),

@@ -2,14 +2,15 @@
 //!
 //! Values are added in their order, as PostgreSQL does. An overflow is looked for once for each run of rows in one group.
 
-use std::{iter::zip, sync::Arc};
+use std::{collections::VecDeque, iter::zip, sync::Arc};
 
-use arrow::{
-    array::{Array as _, ArrayRef, AsArray as _, Float64Array},
-    datatypes::Float64Type,
+use arrow::array::{Array as _, ArrayRef, AsArray as _, Float64Array};
+use datafusion::{common::ScalarValue, error::Result, logical_expr::Accumulator};
+
+use super::{
+    fold::wrong_arguments,
+    group_states::{GroupStates, no_frame_states},
 };
-
-use super::{fold::wrong_arguments, group_states::GroupStates};
 use crate::Error;
 
 /// The sum of each group; `None` for a group without values.
@@ -32,10 +33,7 @@ impl FloatSums {
                 rows += 1;
             }
             if !total.is_finite() {
-                let add = |sum: f64, value: &f64| {
-                    checked_float(sum + value, [sum, *value]).map(|()| sum + value)
-                };
-                values[..rows].iter().try_fold(before, add)?;
+                values[..rows].iter().try_fold(before, add_checked)?;
             }
             self.0[group] = Some(total);
             (values, groups) = (&values[rows..], &groups[rows..]);
@@ -49,6 +47,10 @@ impl GroupStates for FloatSums {
         Box::new(Self::default())
     }
 
+    fn for_frames(&self) -> Option<Box<dyn Accumulator>> {
+        Some(Box::new(FloatFrame::default()))
+    }
+
     fn count(&self) -> usize {
         self.0.len()
     }
@@ -59,9 +61,7 @@ impl GroupStates for FloatSums {
 
     #[expect(clippy::indexing_slicing, reason = "each row has a group")]
     fn update(&mut self, arguments: &[ArrayRef], groups: &[usize]) -> Result<(), Error> {
-        let [column] = arguments else { return Err(wrong_arguments()) };
-        let column =
-            column.as_primitive_opt::<Float64Type>().filter(|column| column.len() == groups.len());
+        let column = Some(floats(arguments)?).filter(|column| column.len() == groups.len());
         let column = column.ok_or_else(wrong_arguments)?;
         let Some(nulls) = column.nulls() else { return self.add(column.values(), groups) };
         let mut present = nulls.valid_slices();
@@ -88,6 +88,55 @@ impl GroupStates for FloatSums {
     fn size(&self) -> usize {
         self.0.capacity() * size_of::<Option<f64>>()
     }
+}
+
+/// The values in the frame of a window that loses rows at its start, without NULLs.
+#[derive(Debug, Default)]
+struct FloatFrame(VecDeque<f64>);
+
+fn floats(arguments: &[ArrayRef]) -> Result<&Float64Array, Error> {
+    arguments.first().and_then(|column| column.as_primitive_opt()).ok_or_else(wrong_arguments)
+}
+
+impl Accumulator for FloatFrame {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.0.extend(floats(values)?.iter().flatten());
+        Ok(())
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        let values = floats(values)?;
+        self.0.drain(..values.len() - values.null_count());
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let total = self.0.iter().copied().reduce(|sum, value| sum + value);
+        if total.is_some_and(|total| !total.is_finite()) {
+            self.0.iter().try_fold(0.0, add_checked)?;
+        }
+        Ok(ScalarValue::Float64(total))
+    }
+
+    fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
+        Err(no_frame_states())
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        Err(no_frame_states())
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Self>() + self.0.capacity() * size_of::<f64>()
+    }
+}
+
+fn add_checked(sum: f64, value: &f64) -> Result<f64, Error> {
+    checked_float(sum + value, [sum, *value]).map(|()| sum + value)
 }
 
 /// Fails if finite values have an infinite sum.

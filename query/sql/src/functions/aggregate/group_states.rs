@@ -11,7 +11,7 @@ use arrow::{
 };
 use datafusion::{
     common::ScalarValue,
-    error::Result,
+    error::{DataFusionError, Result},
     logical_expr::{Accumulator, EmitTo, GroupsAccumulator},
 };
 
@@ -24,6 +24,11 @@ pub(super) trait GroupStates: Send + Sync {
 
     /// Returns states without any group that have the same columns and results, if they are faster for GROUP BY.
     fn for_many_groups(&self) -> Option<Box<dyn GroupStates>> {
+        None
+    }
+
+    /// Returns an accumulator with the results of [`FrameRows`], if there is a faster one.
+    fn for_frames(&self) -> Option<Box<dyn Accumulator>> {
         None
     }
 
@@ -193,6 +198,11 @@ impl FrameRows {
     }
 }
 
+/// Error for a plan that merges the accumulators of windows.
+pub(super) fn no_frame_states() -> DataFusionError {
+    Error::of("XX000", "the rows of a window frame have no states").into()
+}
+
 impl fmt::Debug for FrameRows {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FrameRows").field("rows", &one_group(&self.rows).len()).finish()
@@ -224,7 +234,7 @@ impl Accumulator for FrameRows {
     }
 
     fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
-        Err(Error::of("XX000", "the rows of a window frame have no states").into())
+        Err(no_frame_states())
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
@@ -236,7 +246,7 @@ impl Accumulator for FrameRows {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Err(Error::of("XX000", "the rows of a window frame have no states").into())
+        Err(no_frame_states())
     }
 
     fn size(&self) -> usize {

@@ -27,13 +27,11 @@ use super::{
     fold::{Fold, Folded, wrong_arguments},
     group_states::{FrameRows, GroupStates, ManyGroups, OneGroup},
     histogram::BucketCounts,
+    numeric_sum::NumericSum,
     stored_states::StoredStates,
     summaries::SUMMARY_DEFINITIONS,
 };
-use crate::{
-    Error,
-    pg_types::{interval::Interval, numeric::Numeric},
-};
+use crate::{Error, pg_types::interval::Interval};
 
 /// States without groups, or an error if there are none for the types of the arguments.
 pub(super) type NewStates = Result<Box<dyn GroupStates>, Error>;
@@ -74,7 +72,7 @@ static DEFINITIONS: [AggregateDefinition; 19] = [
         })
     }),
     AggregateDefinition::new("pg.sum_float8", 1, |_| Ok(Box::new(FloatSums::default()))),
-    AggregateDefinition::new("pg.sum_numeric", 1, |types| fold(types, |a: Numeric, b| a.add(&b))),
+    AggregateDefinition::new("pg.sum_numeric", 1, |types| fold(types, NumericSum::plus)),
     AggregateDefinition::new("pg.sum_interval", 1, |types| fold(types, |a: Interval, b| a.plus(b))),
     AggregateDefinition::new("pg.bool_and", 1, |types| fold(types, |a: bool, b| Ok(a && b))),
     AggregateDefinition::new("pg.bool_or", 1, |types| fold(types, |a: bool, b| Ok(a || b))),
@@ -233,7 +231,8 @@ impl AggregateUDFImpl for OwnFunction {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(FrameRows::new(Self::states(&args, self.definition)?)))
+        let states = Self::states(&args, self.definition)?;
+        Ok(states.for_frames().unwrap_or_else(|| Box::new(FrameRows::new(states))))
     }
 
     fn groups_accumulator_supported(&self, _args: AccumulatorArgs<'_>) -> bool {

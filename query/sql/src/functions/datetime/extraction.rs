@@ -9,28 +9,32 @@ use super::{
 };
 use crate::{
     Error,
-    functions::{Arguments, Function, Value},
+    functions::{Arguments, Function, Value, number::short_columns::ShortOutput},
     pg_types::{
         calendar::{self, DAY_MICROS, SECOND_MICROS, UNIX_EPOCH_JULIAN},
         datetime_parse::DateTimeUnit,
         interval::Interval,
-        numeric::Numeric,
-        time_zone::OffsetCursor,
+        numeric::{Numeric, ShortNumeric},
+        time_zone::{OffsetCursor, Zone},
     },
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("extract_timestamp", |args| extract(args, TIMESTAMP, &mut timestamp_part)),
-    Function::new("timestamp_part", |args| date_part(args, TIMESTAMP, &mut timestamp_part)),
+    Function::new("extract_timestamp", |args| extract(args, TIMESTAMP, &mut timestamp_part))
+        .short(|args| short_parts(args, Zone::UTC, Part::to_short)),
+    Function::new("timestamp_part", |args| date_part(args, TIMESTAMP, &mut timestamp_part))
+        .short(|args| short_parts(args, Zone::UTC, Part::to_f64)),
     Function::new("extract_timestamptz", |args| {
         let mut zone = OffsetCursor::new(session_zone(args, 2)?);
         extract(args, TIMESTAMPTZ, &mut |unit, time| instant_part(unit, time, &mut zone))
     })
+    .short(|args| short_parts(args, session_zone(args, 2).ok()?, Part::to_short))
     .zoned(),
     Function::new("timestamptz_part", |args| {
         let mut zone = OffsetCursor::new(session_zone(args, 2)?);
         date_part(args, TIMESTAMPTZ, &mut |unit, time| instant_part(unit, time, &mut zone))
     })
+    .short(|args| short_parts(args, session_zone(args, 2).ok()?, Part::to_f64))
     .zoned(),
     Function::new("extract_date", |args| extract(args, "date", &mut date_part_of)),
     Function::new("date_part_text_date", |args| {
@@ -102,7 +106,19 @@ impl Part {
         }))
     }
 
+    #[inline]
+    fn to_short(self) -> Option<ShortNumeric> {
+        match self {
+            Self::Whole(value) => Some(value.into()),
+            Self::Second(micros) => ShortNumeric::new(micros.into(), 6),
+            Self::Millisecond(micros) => ShortNumeric::new(micros.into(), 3),
+            Self::Epoch(micros) => ShortNumeric::new(micros, 6),
+            _ => None,
+        }
+    }
+
     /// Returns the number as a double. The order of operations is PostgreSQL's, for the same last digits.
+    #[inline]
     fn to_f64(self) -> Option<f64> {
         let second = |micros: i64| (micros / SECOND_MICROS) as f64;
         let rest = |micros: i64| (micros % SECOND_MICROS) as f64;
@@ -113,7 +129,9 @@ impl Part {
             Self::Whole(value) => value as f64,
             Self::Second(micros) => second(micros) + rest(micros) / 1e6,
             Self::Millisecond(micros) => second(micros) * 1000.0 + rest(micros) / 1000.0,
-            Self::Epoch(micros) => micros as f64 / 1e6,
+            Self::Epoch(micros) => {
+                i64::try_from(micros).map_or_else(|_| micros as f64, |own| own as f64) / 1e6
+            }
             Self::Length(Interval { months, days, micros }) => {
                 let day = DAY_SECONDS as f64;
                 micros as f64 / 1e6
@@ -144,6 +162,33 @@ fn date_part<'a, T: Value<'a>>(
 ) -> Result<ArrayRef, Error> {
     let mut find = finder(args, type_name, part)?;
     args.each_row(&mut |row| Ok(find(row)?.to_f64()))
+}
+
+/// Computes the epoch, or one part of the clock or the date, of finite timestamps. The date is computed only where it changes.
+fn short_parts<R: ShortOutput + Copy>(
+    args: &Arguments,
+    zone: Zone,
+    convert: impl Fn(Part) -> Option<R>,
+) -> Option<ArrayRef> {
+    let name = args.reader::<&str>(0).ok().filter(|_| args.is_constant(0))?.value(0);
+    let unit = DateTimeUnit::find(&name.to_lowercase())?;
+    let (times, mut zone) = (args.reader::<i64>(1).ok()?, OffsetCursor::new(zone));
+    let (mut known_day, mut of_day) = (None, None);
+    args.short_rows(|row| {
+        let time = Some(times.value(row)).filter(|time| !is_infinite(*time))?;
+        if unit == DateTimeUnit::Epoch {
+            return convert(Part::Epoch(time.into()));
+        }
+        let local = time.saturating_add(zone.offset_at(time));
+        if let Some(part) = clock_part(unit, local.rem_euclid(DAY_MICROS)) {
+            return convert(part);
+        }
+        let day = local.div_euclid(DAY_MICROS);
+        if known_day.replace(day) != Some(day) {
+            of_day = day_part(unit, day).and_then(&convert);
+        }
+        of_day
+    })
 }
 
 /// Returns a function that finds the property of a row. Its name is read again only if it changes.
@@ -220,6 +265,7 @@ fn local_part(unit: DateTimeUnit, local: i64) -> Option<Part> {
 }
 
 /// Returns a part of a time of day or of an interval's time.
+#[inline]
 fn clock_part(unit: DateTimeUnit, time: i64) -> Option<Part> {
     Some(match unit {
         DateTimeUnit::Microsecond => Part::Whole(time % MINUTE_MICROS),

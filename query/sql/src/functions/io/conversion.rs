@@ -120,7 +120,8 @@ pub fn relabeled(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, Error>
             DataType::Decimal128(..) | DataType::LargeBinary,
         ) => {
             let column = vec![(Arc::clone(array), false)];
-            Arguments::new(column, array.len(), false, target.clone())?.unary(Ok::<Numeric, _>)?
+            let args = Arguments::new(column, array.len(), false, target.clone())?;
+            args.short_unary(Some).map_or_else(|| args.unary(Ok::<Numeric, _>), Ok)?
         }
         (DataType::List(_), DataType::List(field)) => {
             let list = array.as_list::<i32>();

@@ -50,8 +50,24 @@ comparisons! { NUMBERS:
     floats, "float8eq" "float8ne" "float8lt" "float8le" "float8gt" "float8ge";
     floats, "float48eq" "float48ne" "float48lt" "float48le" "float48gt" "float48ge";
     floats, "float84eq" "float84ne" "float84lt" "float84le" "float84gt" "float84ge";
-    numerics, "numeric_eq" "numeric_ne" "numeric_lt" "numeric_le" "numeric_gt" "numeric_ge";
 }
+
+/// Defines an operator of numerics.
+macro_rules! numeric_comparison {
+    ($name:literal, $test:ident) => {
+        Function::new($name, |args| args.binary(|a: Numeric, b: Numeric| Ok(a.cmp(&b).$test())))
+            .short(|args| args.short_binary(|a, b| Some(a.compare(b)?.$test())))
+    };
+}
+
+pub(super) const NUMERICS: &[Function] = &[
+    numeric_comparison!("numeric_eq", is_eq),
+    numeric_comparison!("numeric_ne", is_ne),
+    numeric_comparison!("numeric_lt", is_lt),
+    numeric_comparison!("numeric_le", is_le),
+    numeric_comparison!("numeric_gt", is_gt),
+    numeric_comparison!("numeric_ge", is_ge),
+];
 
 comparisons! { OTHERS:
     arrow, "booleq" "boolne" "boollt" "boolle" "boolgt" "boolge";
@@ -125,10 +141,6 @@ pub(super) fn normal_float(value: f64) -> f64 {
 /// Compares two floats: NaN equals itself and is greater than all others.
 pub(super) fn compare_floats(a: f64, b: f64) -> Ordering {
     normal_float(a).total_cmp(&normal_float(b))
-}
-
-fn numerics(args: &Arguments, _: ArrowComparison, test: Test) -> Result<ArrayRef, Error> {
-    args.binary(|a: Numeric, b: Numeric| Ok(test(a.cmp(&b))))
 }
 
 /// Compares values of `char(n)`, where trailing blanks have no meaning.

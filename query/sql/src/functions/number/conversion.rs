@@ -11,7 +11,7 @@ use crate::{
     Error,
     functions::{Arguments, Function, io::relabeled},
     pg_types::{
-        numeric::{Numeric, SqlInteger, out_of_range},
+        numeric::{Numeric, ShortNumeric, SqlInteger, out_of_range},
         pg_type::PgType,
     },
 };
@@ -49,17 +49,27 @@ pub(super) const NARROWING: &[Function] = &[
 ];
 
 pub(super) const NUMERIC: &[Function] = &[
-    Function::new("int2_numeric", |args| args.unary(|value: i16| Ok(Numeric::from(value)))),
-    Function::new("int4_numeric", |args| args.unary(|value: i32| Ok(Numeric::from(value)))),
-    Function::new("int8_numeric", |args| args.unary(|value: i64| Ok(Numeric::from(value)))),
+    Function::new("int2_numeric", |args| args.unary(|value: i16| Ok(Numeric::from(value))))
+        .short(|args| args.short_unary(Some)),
+    Function::new("int4_numeric", |args| args.unary(|value: i32| Ok(Numeric::from(value))))
+        .short(|args| args.short_unary(Some)),
+    Function::new("int8_numeric", |args| args.unary(|value: i64| Ok(Numeric::from(value))))
+        .short(|args| args.short_unary(Some)),
     Function::new("float4_numeric", |args| args.unary(Numeric::from_f32)),
-    Function::new("float8_numeric", |args| args.unary(Numeric::from_f64)),
-    Function::new("numeric_int2", |args| args.unary(|value: Numeric| value.to_integer::<i16>())),
-    Function::new("numeric_int4", |args| args.unary(|value: Numeric| value.to_integer::<i32>())),
-    Function::new("numeric_int8", |args| args.unary(|value: Numeric| value.to_integer::<i64>())),
+    Function::new("float8_numeric", |args| args.unary(Numeric::from_f64)).short(|args| {
+        let floats = args.reader::<f64>(0).ok()?;
+        args.short_rows(|row| ShortNumeric::from_f64(floats.value(row)))
+    }),
+    Function::new("numeric_int2", |args| args.unary(|value: Numeric| value.to_integer::<i16>()))
+        .short(|args| args.short_unary(short_integer::<i16>)),
+    Function::new("numeric_int4", |args| args.unary(|value: Numeric| value.to_integer::<i32>()))
+        .short(|args| args.short_unary(short_integer::<i32>)),
+    Function::new("numeric_int8", |args| args.unary(|value: Numeric| value.to_integer::<i64>()))
+        .short(|args| args.short_unary(short_integer::<i64>)),
     Function::new("numeric_float4", |args| args.unary(|value: Numeric| value.to_f32())),
-    Function::new("numeric_float8", |args| args.unary(|value: Numeric| value.to_f64())),
-    Function::new("numeric", |args| args.binary(fit_precision)),
+    Function::new("numeric_float8", |args| args.unary(|value: Numeric| value.to_f64()))
+        .short(|args| args.short_unary(ShortNumeric::to_f64)),
+    Function::new("numeric", |args| args.binary(fit_precision)).short(fit_short_precision),
 ];
 
 fn widen(args: &Arguments) -> Result<ArrayRef, Error> {
@@ -94,4 +104,14 @@ fn fit_precision(value: Numeric, modifier: i32) -> Result<Numeric, Error> {
         Some((precision, scale)) => value.with_precision(precision, scale),
         None => Ok(value),
     }
+}
+
+fn fit_short_precision(args: &Arguments) -> Option<ArrayRef> {
+    let modifier = args.reader::<i32>(1).ok().filter(|_| args.is_constant(1))?.value(0);
+    let (precision, scale) = PgType::NUMERIC.with_modifier(modifier).precision_and_scale()?;
+    args.short_unary(|value| value.with_precision(precision, scale))
+}
+
+fn short_integer<T: SqlInteger>(value: ShortNumeric) -> Option<T> {
+    T::try_from(value.round(0)?.unscaled()).ok()
 }

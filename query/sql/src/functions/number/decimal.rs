@@ -1,35 +1,56 @@
 //! Operators and functions of numerics.
 
-use crate::{functions::Function, pg_types::numeric::Numeric};
+use crate::{
+    functions::Function,
+    pg_types::numeric::{Numeric, ShortNumeric},
+};
 
 pub(super) const ARITHMETIC: &[Function] = &[
-    Function::new("numeric_add", |args| args.binary(|a: Numeric, b: Numeric| a.add(&b))),
-    Function::new("numeric_sub", |args| args.binary(|a: Numeric, b: Numeric| a.sub(&b))),
-    Function::new("numeric_mul", |args| args.binary(|a: Numeric, b: Numeric| a.mul(&b))),
-    Function::new("numeric_div", |args| args.binary(|a: Numeric, b: Numeric| a.div(&b))),
-    Function::new("numeric_mod", |args| args.binary(|a: Numeric, b: Numeric| a.rem(&b))),
+    Function::new("numeric_add", |args| args.binary(|a: Numeric, b: Numeric| a.add(&b)))
+        .short(|args| args.short_binary(ShortNumeric::checked_add)),
+    Function::new("numeric_sub", |args| args.binary(|a: Numeric, b: Numeric| a.sub(&b)))
+        .short(|args| args.short_binary(ShortNumeric::checked_sub)),
+    Function::new("numeric_mul", |args| args.binary(|a: Numeric, b: Numeric| a.mul(&b)))
+        .short(|args| args.short_binary(ShortNumeric::checked_mul)),
+    Function::new("numeric_div", |args| args.binary(|a: Numeric, b: Numeric| a.div(&b)))
+        .short(|args| args.short_binary(ShortNumeric::checked_div)),
+    // Only fused calls use it, for `floor(a / b)`.
+    Function::new("numeric_div_floor", |args| {
+        args.binary(|a: Numeric, b: Numeric| a.div(&b)?.floor())
+    })
+    .short(|args| args.short_binary(ShortNumeric::checked_div_floor)),
+    Function::new("numeric_mod", |args| args.binary(|a: Numeric, b: Numeric| a.rem(&b)))
+        .short(|args| args.short_binary(ShortNumeric::checked_rem)),
     Function::new("numeric_div_trunc", |args| {
         args.binary(|a: Numeric, b: Numeric| a.div_trunc(&b))
     }),
     Function::new("numeric_power", |args| args.binary(|a: Numeric, b: Numeric| a.power(&b))),
-    Function::new("numeric_uminus", |args| args.unary(|value: Numeric| Ok(value.neg()))),
+    Function::new("numeric_uminus", |args| args.unary(|value: Numeric| Ok(value.neg())))
+        .short(|args| args.short_unary(|value| Some(value.negated()))),
     Function::new("numeric_uplus", |args| args.unary(|value: Numeric| Ok(value))),
     Function::new("numeric_inc", |args| args.unary(|value: Numeric| value.add(&Numeric::ONE))),
 ];
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("numeric_abs", |args| args.unary(|value: Numeric| Ok(value.abs()))),
+    Function::new("numeric_abs", |args| args.unary(|value: Numeric| Ok(value.abs())))
+        .short(|args| args.short_unary(|value| Some(value.abs()))),
     Function::new("numeric_sign", |args| args.unary(|value: Numeric| Ok(value.signum()))),
-    Function::new("numeric_ceil", |args| args.unary(|value: Numeric| value.ceil())),
-    Function::new("numeric_floor", |args| args.unary(|value: Numeric| value.floor())),
+    Function::new("numeric_ceil", |args| args.unary(|value: Numeric| value.ceil()))
+        .short(|args| args.short_unary(|value| Some(value.negated().floor()?.negated()))),
+    Function::new("numeric_floor", |args| args.unary(|value: Numeric| value.floor()))
+        .short(|args| args.short_unary(ShortNumeric::floor)),
     Function::new("numeric_round", |args| {
         args.binary(|value: Numeric, scale: i32| value.round(scale))
-    }),
+    })
+    .short(|args| args.short_binary(|value, scale| value.round(scale.unscaled()))),
     Function::new("numeric_trunc", |args| {
         args.binary(|value: Numeric, scale: i32| value.trunc(scale))
-    }),
-    Function::new("round_numeric", |args| args.unary(|value: Numeric| value.round(0))),
-    Function::new("trunc_numeric", |args| args.unary(|value: Numeric| value.trunc(0))),
+    })
+    .short(|args| args.short_binary(|value, scale| value.trunc(scale.unscaled()))),
+    Function::new("round_numeric", |args| args.unary(|value: Numeric| value.round(0)))
+        .short(|args| args.short_unary(|value| value.round(0))),
+    Function::new("trunc_numeric", |args| args.unary(|value: Numeric| value.trunc(0)))
+        .short(|args| args.short_unary(|value| value.trunc(0))),
     Function::new("numeric_sqrt", |args| args.unary(|value: Numeric| value.sqrt())),
     Function::new("numeric_exp", |args| args.unary(|value: Numeric| value.exp())),
     Function::new("numeric_ln", |args| args.unary(|value: Numeric| value.ln())),
@@ -51,7 +72,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         args.unary(|value: Numeric| Ok(to_int4(value.min_scale())))
     }),
     Function::new("numeric_trim_scale", |args| args.unary(|value: Numeric| value.trim_scale())),
-    Function::new("numeric_key", |args| args.unary(|value: Numeric| Ok(value.key()))),
+    Function::new("numeric_key", |args| args.unary(|value: Numeric| Ok(value.key())))
+        .short(|args| args.short_unary(Some)),
 ];
 
 fn log10(value: Numeric) -> Result<Numeric, crate::Error> {

@@ -9,6 +9,7 @@ mod mathematics;
 mod picture;
 mod picture_writer;
 mod series;
+pub(super) mod short_columns;
 mod size;
 mod to_char;
 mod to_number;
@@ -21,6 +22,7 @@ use super::Function;
 /// Tables of the family.
 pub(super) const FUNCTIONS: &[&[Function]] = &[
     compare::NUMBERS,
+    compare::NUMERICS,
     compare::OTHERS,
     compare::PATTERNS,
     compare::XIDS,

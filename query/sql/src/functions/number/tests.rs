@@ -29,6 +29,7 @@ fn call(question: &[String]) -> Result<Option<String>, Error> {
     let result = type_named(result);
     let arguments = Arguments::new(arrays, 1, function.takes_null, catalog().arrow_type(result))?;
     let values = (function.kernel)(&arguments)?;
+    assert_eq!(&function.compute(&arguments)?, &values, "{question:?}");
     let mut text = Vec::new();
     let written = TextColumn::of_type(&values, result, TextStyle::default()).write(0, &mut text);
     Ok(written.then(|| String::from_utf8(text).expect("texts are UTF-8")))

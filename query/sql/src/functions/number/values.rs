@@ -1,4 +1,4 @@
-//! Numerics as arguments and results of kernels, in both of their Arrow forms.
+//! Numerics as arguments and results of kernels, in all of their Arrow forms.
 
 use std::sync::Arc;
 
@@ -8,10 +8,11 @@ use arrow::{
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
 
+use super::short_columns::SHORT_FORM;
 use crate::{
     Error,
     functions::{Output, Value, arguments::checked},
-    pg_types::numeric::Numeric,
+    pg_types::numeric::{Numeric, ShortNumeric},
 };
 
 /// An array of numerics.
@@ -23,6 +24,8 @@ pub enum NumericArray<'a> {
     Decimal(&'a Decimal128Array, i8),
     /// A column declared as `numeric` alone: its scale is a limit, not a part of the values.
     Trimmed(&'a Decimal128Array, i8),
+    /// The results of an earlier kernel in a fused call.
+    Short(&'a Decimal128Array),
 }
 
 impl<'a> Value<'a> for Numeric {
@@ -31,6 +34,7 @@ impl<'a> Value<'a> for Numeric {
     fn open(array: &'a dyn Array) -> Option<Self::Array> {
         match array.data_type() {
             DataType::LargeBinary => array.as_binary_opt().map(NumericArray::Wire),
+            &SHORT_FORM => array.as_primitive_opt().map(NumericArray::Short),
             DataType::Decimal128(precision, scale) => {
                 let default = (*precision, *scale) == NUMERIC_DEFAULT;
                 let decimals = array.as_primitive_opt()?;
@@ -47,6 +51,7 @@ impl<'a> Value<'a> for Numeric {
         let value = match array {
             _ if null => return Self::ZERO,
             NumericArray::Wire(array) => Self::from_wire(array.value(row)),
+            NumericArray::Short(array) => return ShortNumeric::from_bits(array.value(row)).into(),
             NumericArray::Decimal(array, scale) => {
                 return Self::from_decimal(array.value(row), *scale);
             }
@@ -70,6 +75,7 @@ impl Output for Numeric {
     }
 
     fn finish(values: Self::Builder, result: &DataType) -> Result<ArrayRef, Error> {
+        let result = if *result == SHORT_FORM { &DataType::LargeBinary } else { result };
         if let DataType::Decimal128(precision, scale) = result {
             let decimal = |value: Option<Self>| {
                 value.map(|value| value.to_decimal(*precision, *scale)).transpose()

@@ -8,7 +8,7 @@ use super::{
 use crate::Error;
 
 /// Decimal digits that a float of 8 bytes, and one of 4 bytes, always keeps.
-const FLOAT8_DIGITS: usize = 15;
+pub(super) const FLOAT8_DIGITS: usize = 15;
 const FLOAT4_DIGITS: usize = 6;
 /// Greatest integer up to which a float of 8 bytes holds every one.
 const FLOAT8_INTEGER_MAX: u128 = 1 << 53;
@@ -160,14 +160,19 @@ impl Decimal {
     /// Converts to a float of 8 bytes: infinity if the number is too large, zero if it is too small.
     pub(super) fn to_f64_lossy(&self) -> f64 {
         if let WideInteger::Small(unscaled) = self.unscaled
-            && unscaled.unsigned_abs() <= FLOAT8_INTEGER_MAX
-            && let Some(power) = FLOAT8_POWERS.get(self.scale as usize)
+            && let Some(float) = exact_float(unscaled, self.scale)
         {
-            // Both numbers are exact, so that the division rounds once.
-            return unscaled as f64 / power;
+            return float;
         }
         self.to_string().parse().expect("numbers have the same form as floats")
     }
+}
+
+/// Returns `unscaled / 10^scale` if floats hold both numbers exactly, so that the division rounds once.
+#[inline]
+pub(super) fn exact_float(unscaled: i128, scale: u32) -> Option<f64> {
+    let power = FLOAT8_POWERS.get(scale as usize)?;
+    (unscaled.unsigned_abs() <= FLOAT8_INTEGER_MAX).then(|| unscaled as i64 as f64 / power)
 }
 
 /// Error for a value outside of the range of its type, such as `integer out of range`.

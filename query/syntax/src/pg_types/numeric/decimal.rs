@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::wide_integer::{Rounding, WideInteger};
 
 /// Number of decimal digits in one digit of PostgreSQL's representation, which has base 10000.
-const GROUP_DIGITS: i32 = 4;
+pub(super) const GROUP_DIGITS: i32 = 4;
 /// Minimum number of significant digits of a quotient.
 pub(super) const SIGNIFICANT_DIGITS_MIN: i32 = 16;
 /// Maximum display scale of results whose scale PostgreSQL chooses, such as quotients.

@@ -7,7 +7,7 @@ use num_bigint::{BigInt, Sign};
 /// Number of powers of ten that fit [`i128`].
 const POWERS_COUNT: usize = 39;
 #[expect(clippy::indexing_slicing, reason = "evaluated by the compiler")]
-const POWERS: [i128; POWERS_COUNT] = {
+pub(super) const POWERS: [i128; POWERS_COUNT] = {
     let mut powers = [1; POWERS_COUNT];
     let mut exponent = 1;
     while exponent < POWERS_COUNT {

@@ -15,27 +15,27 @@ use super::{
 use crate::Error;
 
 /// Decimal digits of one digit to base 10000.
-const GROUP_DIGITS: u32 = 4;
-const GROUP: u16 = 10_000;
+pub(super) const GROUP_DIGITS: u32 = 4;
+pub(super) const GROUP: u16 = 10_000;
 /// Four digits to base 10000, the most that are taken from a 128-bit number at a time.
-const CHUNK: u128 = 10_u128.pow(16);
+pub(super) const CHUNK: u128 = 10_u128.pow(16);
 /// Number of digits to base 10000 of any 128-bit number, if the last one may hold fewer than four decimal digits.
 const SMALL_GROUPS: usize = 13;
 /// Number of digits to base 10000 that always fit 128 bits.
 const SMALL_GROUPS_READ: usize = 9;
 
 /// Values of the sign field.
-const POSITIVE: u16 = 0x0000;
-const NEGATIVE: u16 = 0x4000;
+pub(super) const POSITIVE: u16 = 0x0000;
+pub(super) const NEGATIVE: u16 = 0x4000;
 const NAN: u16 = 0xc000;
 const INFINITY: u16 = 0xd000;
 const NEGATIVE_INFINITY: u16 = 0xf000;
 
 /// First bytes of keys, in the order of values.
 const KEY_NEGATIVE_INFINITY: u8 = 0;
-const KEY_NEGATIVE: u8 = 1;
-const KEY_ZERO: u8 = 2;
-const KEY_POSITIVE: u8 = 3;
+pub(super) const KEY_NEGATIVE: u8 = 1;
+pub(super) const KEY_ZERO: u8 = 2;
+pub(super) const KEY_POSITIVE: u8 = 3;
 const KEY_INFINITY: u8 = 4;
 const KEY_NAN: u8 = 5;
 

@@ -18,11 +18,13 @@ impl OffsetCursor {
     }
 
     /// Returns the offset at a moment, in microseconds east of UTC.
+    #[inline]
     pub fn offset_at(&mut self, instant: i64) -> i64 {
         self.span_at(instant).offset
     }
 
     /// Returns the offset at a moment and the time in which it is valid.
+    #[inline]
     pub fn span_at(&mut self, instant: i64) -> OffsetSpan {
         if !(self.span.start..self.span.end).contains(&instant) {
             self.span = self.zone.span_at(instant);

@@ -35,7 +35,7 @@ struct FirstValue(Arc<AggregateUDF>);
 
 /// Returns states with DataFusion's columns: the value, the sort keys, and a flag for groups that have a row.
 fn leading_rows(args: &AccumulatorArgs<'_>) -> Option<LeadingRows> {
-    if args.order_bys.is_empty() || args.ignore_nulls {
+    if args.ignore_nulls {
         return None;
     }
     let mut types = vec![args.return_field.data_type().clone()];

@@ -82,6 +82,9 @@ impl LeadingRows {
             }
             let (piece, leader) = self.places[group];
             if (piece, leader) != NO_ROW {
+                if self.order.is_empty() {
+                    continue;
+                }
                 let compare = match &mut comparators[piece] {
                     Some(compare) => compare,
                     none => {
