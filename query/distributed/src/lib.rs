@@ -46,7 +46,7 @@ pub use remote_fragment::{RemoteFragmentExec, Spread};
 pub use run_aggregate::RunAggregateExec;
 pub use scan::{
     AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, JoinKeysExec, KeyFilter,
-    ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec, ScanTotals, ScannedChunk, State,
+    KeyMatch, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec, ScanTotals, ScannedChunk, State,
     TextCondition, TextsExec, TopBuckets, bind, count_rows, fixes_value, partition_scans,
     scanned_field,
 };

@@ -23,7 +23,7 @@ pub use bucket_threshold::TopBuckets;
 pub use chunk_scan::{ChunkScanExec, ScanPlan, ScanRows};
 pub use count::count_rows;
 pub use dictionary_groups::TextsExec;
-pub use key_filter::{JoinKeysExec, KeyFilter};
+pub use key_filter::{JoinKeysExec, KeyFilter, KeyMatch};
 pub use scan_index::{ExpressionLookup, ScanIndex};
 pub use scan_reader::{Binding, ScanTotals};
 pub use scan_spec::{CHUNK_COLUMN, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field};

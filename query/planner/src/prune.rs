@@ -8,7 +8,7 @@ mod uuid_times;
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
-    common::ScalarValue,
+    common::{ScalarValue, tree_node::TreeNode as _},
     logical_expr::{BinaryExpr, Expr, Operator, expr::InList},
 };
 use hypertide_distributed::scalar::value_of;
@@ -21,12 +21,14 @@ use hypertide_proto::{
 };
 use hypertide_sql::{
     functions::KERNEL_PREFIX,
-    pg_types::{text_output::TextStyle, uuid_v7::MILLISECOND_MICROS},
+    pg_types::{numeric::Numeric, text_output::TextStyle, uuid_v7::MILLISECOND_MICROS},
 };
 
 const DAY_NANOS: i128 = 86_400_000_000_000;
 /// Greatest number of days in a month.
 const MONTH_DAYS_MAX: i128 = 31;
+/// Seconds since 1970 that are converted into times.
+const EPOCH_SECONDS: std::ops::Range<f64> = -1e12..1e12;
 
 /// Condition on a chunk's slices that holds whenever the chunk may contain a matching row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +195,9 @@ impl Scope<'_> {
             },
             _ => return Condition::Always,
         };
-        if let Some(condition) = self.on_time(expr, op, value) {
+        if let Some(condition) =
+            self.on_time(expr, op, value).or_else(|| self.on_epoch(expr, op, value))
+        {
             return condition;
         }
         if op == Operator::Eq
@@ -218,6 +222,41 @@ impl Scope<'_> {
         let hashed = hash(key);
         let ranges = TimeRange::new(hashed, hashed + 1).into_iter().collect();
         Some(Condition::Within { dimension, ranges })
+    }
+
+    /// Converts a comparison with the seconds since 1970 of a time, from `extract` or `date_part`.
+    fn on_epoch(&self, expr: &Expr, op: Operator, value: &ScalarValue) -> Option<Condition> {
+        let (call, seconds) = match (kernel_call(expr)?, value) {
+            (("numeric_key", [inner]), ScalarValue::Binary(Some(key))) => {
+                (kernel_call(inner)?, Numeric::from_key(key)?.to_f64().ok()?)
+            }
+            (call, ScalarValue::Float64(Some(seconds))) => (call, *seconds),
+            _ => return None,
+        };
+        let (
+            "extract_timestamp" | "extract_timestamptz" | "timestamp_part" | "timestamptz_part",
+            [Expr::Literal(ScalarValue::Utf8(Some(unit)), _), time, ..],
+        ) = call
+        else {
+            return None;
+        };
+        if !unit.eq_ignore_ascii_case("epoch") || !EPOCH_SECONDS.contains(&seconds) {
+            return None;
+        }
+        // Floats are rounded, by far less than a second.
+        let bound = |op, margin: i64| {
+            self.on_time(
+                time,
+                op,
+                &ScalarValue::TimestampSecond(Some(seconds as i64 + margin), None),
+            )
+        };
+        match op {
+            Operator::Lt | Operator::LtEq => bound(Operator::Lt, 2),
+            Operator::Gt | Operator::GtEq => bound(Operator::Gt, -2),
+            Operator::Eq => Some(bound(Operator::Gt, -2)?.and(bound(Operator::Lt, 2)?)),
+            _ => None,
+        }
     }
 
     /// Converts a comparison with the time column, or with a value that follows it.
@@ -249,6 +288,12 @@ impl Scope<'_> {
         };
         Some(Condition::Within { dimension: 0, ranges: range })
     }
+}
+
+/// Returns the name and the arguments of a call of a kernel.
+fn kernel_call(expr: &Expr) -> Option<(&str, &[Expr])> {
+    let Expr::ScalarFunction(call) = expr else { return None };
+    Some((call.func.name().strip_prefix(KERNEL_PREFIX)?, &call.args))
 }
 
 /// A value that follows the time column: rounded down, or moved to another time zone.
@@ -311,17 +356,17 @@ fn rounded(expr: &Expr) -> Option<Rounded<'_>> {
 /// Returns the argument that a function rounds down or moves, and by how much at most: see [`Rounded`].
 fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Expr, i128, i128)> {
     let day = i128::from(DAY_MICROS);
-    // Buckets and units of local time may be an hour or two longer than others.
+    // Buckets and units of local time may be an hour or two longer than others. If clocks skip their start, it lies after their first rows.
     Some(match (name.strip_prefix(KERNEL_PREFIX).unwrap_or(name), arguments) {
         ("time_bucket" | "uuid_bucket", [width, time]) => (time, bucket_width(width)?, 0),
-        (
-            "time_bucket" | "time_bucket_zone" | "uuid_bucket" | "uuid_bucket_zone",
-            [width, time, ..],
-        ) => (time, bucket_width(width)? + day, 0),
-        (
-            "date_trunc" | "timestamp_trunc" | "timestamptz_trunc" | "timestamptz_trunc_zone",
-            [unit, time, ..],
-        ) => (time, unit_width(unit)? + day, 0),
+        ("time_bucket" | "uuid_bucket", [width, time, ..]) => (time, bucket_width(width)? + day, 0),
+        ("time_bucket_zone" | "uuid_bucket_zone", [width, time, zone, ..]) => {
+            (time, bucket_width(width)? + day, local_offset(zone))
+        }
+        ("date_trunc" | "timestamp_trunc", [unit, time, ..]) => (time, unit_width(unit)? + day, 0),
+        ("timestamptz_trunc" | "timestamptz_trunc_zone", [unit, time, zone, ..]) => {
+            (time, unit_width(unit)? + day, local_offset(zone))
+        }
         ("timestamp_bin" | "timestamptz_bin", [width, time, _]) => {
             (time, 2 * bucket_width(width)?, 0)
         }
@@ -453,6 +498,23 @@ pub(crate) fn predicate(table: &Table, filters: &[Expr]) -> Predicate {
         collect(table, filter, &mut predicate.terms);
     }
     predicate
+}
+
+/// Returns the bounds of the time column that follow from filters on functions of it, such as `time::date = '2025-01-15'`.
+pub(crate) fn implied_terms(table: &Table, filters: &[Expr]) -> Vec<Term> {
+    let time =
+        table.hypertable().and_then(|own| table.columns.column(&own.dimensions.first()?.column));
+    let is_timestamp =
+        |column_type: ColumnType| matches!(column_type.to_arrow(), DataType::Timestamp(..));
+    let Some(time) = time.filter(|time| is_timestamp(time.column_type)) else { return Vec::new() };
+    let has_call =
+        |filter: &&Expr| filter.exists(|part| Ok(kernel_call(part).is_some())).unwrap_or(false);
+    let computed: Vec<Expr> = filters.iter().filter(has_call).cloned().collect();
+    let span = condition(table, &computed).time_span().unwrap_or(TimeRange::ALL);
+    // The ends of the axis also stand for the infinite times.
+    let start = (span.start() > i64::MIN).then(|| Test::GtEq(Value::Int(span.start().into())));
+    let end = (span.end() < i64::MAX).then(|| Test::Lt(Value::Int(span.end().into())));
+    start.into_iter().chain(end).map(|test| Term { column: time.name.clone(), test }).collect()
 }
 
 fn collect(table: &Table, filter: &Expr, terms: &mut Vec<Term>) {

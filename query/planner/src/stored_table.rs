@@ -105,7 +105,8 @@ impl StoredTable {
     ) -> Result<ScanRows> {
         let catalog = &statement.snapshot.image.catalog;
         let (chunks, total) = self.chunks_among(filters, statement, is_chosen)?;
-        let predicate = prune::predicate(&self.table, filters);
+        let mut predicate = prune::predicate(&self.table, filters);
+        predicate.terms.extend(prune::implied_terms(&self.table, filters));
         let indexes = match statement.uses_indexes {
             true => ScanIndex::all_of(&statement.snapshot.defining().catalog, &self.table),
             false => Vec::new(),

@@ -1,4 +1,4 @@
-//! Filters that the build side of a hash join produces for the scan on its probe side.
+//! Filters that the build side of a join produces for the scan on its probe side.
 //!
 //! The scan waits until the filter is complete. That delays nothing, since the join reads its build side first anyway.
 
@@ -32,22 +32,36 @@ const LISTED_KEYS_MAX: usize = 64;
 /// The same for a column with an index.
 const INDEXED_KEYS_MAX: usize = 1024;
 
+/// How the join compares a column of the scan with the values of its build side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyMatch {
+    Equal,
+    AtLeast,
+    AtMost,
+}
+
 /// Conditions on one column of a scan, known once the build side of a join is read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyFilter {
     pub column: String,
+    matching: KeyMatch,
     listed_max: usize,
     tests: Arc<SetOnce<Vec<Test>>>,
 }
 
 impl KeyFilter {
     /// Creates a filter; `None` for a column that scans do not compare as joins do.
-    pub fn new(column: &Column, is_indexed: bool) -> Option<Self> {
+    pub fn new(column: &Column, matching: KeyMatch, is_indexed: bool) -> Option<Self> {
         let compares_alike =
             column.column_type.is_stored_as_is() && !column.column_type.to_arrow().is_floating();
         compares_alike.then(|| Self {
             column: column.name.clone(),
-            listed_max: if is_indexed { INDEXED_KEYS_MAX } else { LISTED_KEYS_MAX },
+            matching,
+            listed_max: match matching {
+                KeyMatch::Equal if is_indexed => INDEXED_KEYS_MAX,
+                KeyMatch::Equal => LISTED_KEYS_MAX,
+                KeyMatch::AtLeast | KeyMatch::AtMost => 0,
+            },
             tests: Arc::default(),
         })
     }
@@ -61,6 +75,17 @@ impl KeyFilter {
     pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
         let tests = self.tests.get().into_iter().flatten();
         tests.map(|test| Term { column: self.column.clone(), test: test.clone() })
+    }
+}
+
+impl fmt::Display for KeyFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let values = match self.matching {
+            KeyMatch::Equal => "among the join's keys",
+            KeyMatch::AtLeast => "from the join's lower bound",
+            KeyMatch::AtMost => "up to the join's upper bound",
+        };
+        write!(f, "{} {values}", self.column)
     }
 }
 
@@ -127,10 +152,15 @@ impl ExecutionPlan for JoinKeysExec {
             key: Arc::clone(&self.key),
             filter: self.filter.clone(),
             seen: HashSet::new(),
+            is_unknown: false,
         };
         let rows = stream::try_unfold((input, keys), |(mut input, mut keys)| async move {
             let Some(batch) = input.try_next().await? else { return keys.finish().map(|()| None) };
-            keys.add(&keys.key.evaluate(&batch)?.into_array(batch.num_rows())?)?;
+            match keys.key.evaluate(&batch) {
+                Ok(values) => keys.add(&values.into_array(batch.num_rows())?)?,
+                // The join fails by itself, if it needs the value of that row.
+                Err(_) => keys.is_unknown = true,
+            }
             Ok(Some((batch, (input, keys))))
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
@@ -142,6 +172,8 @@ struct KeyCollector {
     filter: KeyFilter,
     /// All keys until there are too many to list; after that only the extremes of each batch are added.
     seen: HashSet<ScalarValue>,
+    /// True if a key could not be computed.
+    is_unknown: bool,
 }
 
 impl KeyCollector {
@@ -170,12 +202,14 @@ impl KeyCollector {
             one.partial_cmp(other).expect("keys have one type, and are no floats")
         });
         let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
-        let tests = match values.as_deref() {
-            None => Vec::new(),
-            Some([least, .., greatest]) if self.seen.len() > self.filter.listed_max => {
+        let tests = match (values.as_deref().filter(|_| !self.is_unknown), self.filter.matching) {
+            (None, _) => Vec::new(),
+            (Some([least, ..]), KeyMatch::AtLeast) => vec![Test::GtEq(least.clone())],
+            (Some([.., greatest]), KeyMatch::AtMost) => vec![Test::LtEq(greatest.clone())],
+            (Some([least, .., greatest]), _) if self.seen.len() > self.filter.listed_max => {
                 vec![Test::GtEq(least.clone()), Test::LtEq(greatest.clone())]
             }
-            Some(all) => vec![Test::In(all.to_vec())],
+            (Some(all), _) => vec![Test::In(all.to_vec())],
         };
         self.filter
             .tests

@@ -378,7 +378,7 @@ impl fmt::Display for ScanSpec {
             write!(f, ", since=[{}]", since.join(", "))?;
         }
         for filter in &self.key_filters {
-            write!(f, ", {} among the join's keys", filter.column)?;
+            write!(f, ", {filter}")?;
         }
         if let Some(ScanOrder { column, descending, rows }) = &self.order {
             write!(f, ", order={column}{}", if *descending { " desc" } else { "" })?;

@@ -216,7 +216,7 @@ fn the_first_rows_of_groups_are_those_of_a_window() {
     let first = |columns: &str, key: &str, order: &str| {
         format!(
             "SELECT {columns} FROM (SELECT *, row_number() OVER (PARTITION BY {key} ORDER BY {order}) AS n FROM m) m \
-             WHERE n = 1 ORDER BY {key} OFFSET 1"
+             WHERE n + 0 = 1 ORDER BY {key} OFFSET 1"
         )
     };
     let all = "time, host, v, line, v > 2 AS high, ARRAY[id] AS ids";
@@ -237,4 +237,113 @@ fn the_first_rows_of_groups_are_those_of_a_window() {
     let mixed = "SELECT FROM (SELECT DISTINCT ON (code) * FROM (SELECT *, ARRAY[line] AS lines FROM m) m \
                  ORDER BY code, v) m WHERE lines[1] <> line";
     tables.compare(&[(mixed, "SELECT WHERE false")]);
+}
+
+#[test]
+fn a_filter_on_the_first_row_number_needs_no_window() {
+    let numbered = |window: &str| format!("(SELECT *, row_number() OVER ({window}) AS n FROM m) m");
+    let last = numbered("PARTITION BY host ORDER BY time DESC");
+    let mut queries = vec![
+        format!("SELECT count(*) FROM {} WHERE @ = 1", numbered("PARTITION BY id, v")),
+        format!("SELECT line FROM {} WHERE @ = 1", numbered("ORDER BY line")),
+        format!("SELECT line FROM {} WHERE @ < 2 ORDER BY 1", numbered("PARTITION BY v / 2.0 ORDER BY code, line DESC")),
+        format!("WITH l AS (SELECT n AS k, v + n AS w, host FROM {last}) SELECT * FROM (SELECT k AS n, w, host FROM l) l WHERE @ = 1 ORDER BY 3"),
+        "SELECT n, total FROM (SELECT row_number() OVER w AS n, count(*) OVER w AS total FROM m WINDOW w AS (PARTITION BY id)) m \
+         WHERE @ = 1 ORDER BY 2"
+            .to_owned(),
+        "SELECT name, (SELECT sum(v) FROM (SELECT v, row_number() OVER (PARTITION BY zone ORDER BY time) AS n FROM m WHERE host = name) m \
+         WHERE @ = 1) FROM hosts ORDER BY 1, 2"
+            .to_owned(),
+    ];
+    let conditions = [
+        "@ = 1",
+        "@ = 2",
+        "1 >= @ AND v > 2",
+        "@ <= 2",
+        "@ < 2",
+        "@ = 1 OR line = 'line 7'",
+        "@ = id",
+    ];
+    queries
+        .extend(conditions.map(|own| format!("SELECT * FROM {last} WHERE {own} ORDER BY host, n")));
+    let pairs: Vec<_> =
+        queries.iter().map(|sql| (sql.replace('@', "n"), sql.replace('@', "n + 0"))).collect();
+    let mut tables = SeriesTables::compare_in_all_states(&as_texts(&pairs));
+    let plan = tables.run(&format!("EXPLAIN VERBOSE SELECT time, v FROM {last} WHERE n = 1"));
+    assert!(plan.contains("last of each (host)") && !plan.contains("Window"), "{plan}");
+}
+
+fn as_texts(pairs: &[(String, String)]) -> Vec<(&str, &str)> {
+    pairs.iter().map(|(one, other)| (one.as_str(), other.as_str())).collect()
+}
+
+#[test]
+fn bounds_that_are_found_late_reach_the_scan() {
+    let hours =
+        "generate_series(timestamptz '2023-11-04', '2023-11-04 05:00', interval '1 hour') h";
+    // A column in braces is hidden from the planner in the second query of a pair.
+    let queries = [
+        "SELECT count(*), sum(v) FROM m WHERE {time} > (SELECT max(time) FROM m) - interval '1 hour'".to_owned(),
+        "SELECT count(*) FROM m WHERE {time} <= (SELECT min(time) FROM m WHERE v > 99)".to_owned(),
+        "SELECT count(*) FROM m WHERE (SELECT max(name) FROM hosts WHERE cores = 4) >= {host} OR v = 1".to_owned(),
+        "SELECT count(*) FROM m, hosts WHERE {host} < name AND {id} >= number".to_owned(),
+        "SELECT count(*) FROM m JOIN hosts ON name = host AND cores > 0 AND {v} <= 8 / cores".to_owned(),
+        "SELECT name FROM hosts WHERE NOT EXISTS (SELECT FROM m WHERE {v} > cores + 3) ORDER BY 1".to_owned(),
+        "SELECT count(*) FROM (SELECT * FROM m ORDER BY line LIMIT 99) m, hosts WHERE {v} > cores".to_owned(),
+        format!("SELECT h, count(v) FROM {hours} LEFT JOIN m ON {{time}} >= h AND {{time}} < h + '10 min' GROUP BY 1 ORDER BY 1"),
+        format!("SELECT count(*), count(h) FROM {hours} RIGHT JOIN m ON {{time}} BETWEEN h AND h + '10 min'"),
+        "SELECT count(*) FROM m WHERE {time}::date = '2023-11-05'".to_owned(),
+        "SELECT count(*) FROM m WHERE extract(epoch FROM {time}) BETWEEN 1699056000 AND 1699059600".to_owned(),
+        "SELECT count(*) FROM m WHERE time_bucket('1 day', {time}, 'America/Havana') >= '2023-11-05 04:00+00'".to_owned(),
+    ];
+    let pair = |sql: &String| {
+        let hidden = sql.replace('{', "(ARRAY[").replace('}', "])[1]");
+        (sql.replace(['{', '}'], ""), hidden)
+    };
+    let pairs: Vec<_> = queries.iter().map(pair).collect();
+    let mut tables = SeriesTables::compare_in_all_states(&as_texts(&pairs));
+    let plan = tables.run(&format!("EXPLAIN {}", pairs[0].0));
+    assert!(plan.contains("time from the join's lower bound"), "{plan}");
+}
+
+#[test]
+fn whole_expressions_of_numerics_give_the_digits_of_single_steps() {
+    // A value in braces passes through its text in the second query of a pair.
+    let expressions = [
+        "{floor({{extract(epoch FROM time)} / 3600})} * 3600",
+        "{{v * 1.19} - {id / 7.0}} % 0.3",
+        "round({{code::numeric} / {v + 0.5}}, 3)",
+        "{{(v / 3.0)::float8::numeric} * 1e27} + {id::numeric(9, 2)}",
+        "CASE WHEN {v * 0.50} > 1 THEN {{-v::numeric} * 1.0} WHEN {id * 1.0} = {v * 1.00} THEN 'NaN' ELSE 0 END + 1",
+        "floor({{extract(dow FROM time)} / {nullif(id, 0) * -0.3}})",
+    ];
+    let queries = expressions.iter().flat_map(|value| {
+        [
+            format!("SELECT sum({value}), avg({value}), max(abs({value})) FROM m"),
+            format!("SELECT trim_scale(x), n FROM (SELECT {value} AS x, count(*) AS n FROM m GROUP BY 1) g ORDER BY 1 LIMIT 9"),
+        ]
+    });
+    let pair = |sql: String| {
+        let stepwise = sql.replace('{', "((").replace('}', ")::text::numeric)");
+        (sql.replace('{', "(").replace('}', ")"), stepwise)
+    };
+    let pairs: Vec<_> = queries.map(pair).collect();
+    let mut tables = SeriesTables::start();
+    tables.fill();
+    tables.compare(&as_texts(&pairs));
+    let error = tables.cluster.run(&mut tables.session, "SELECT sum(floor(v * 1.5 / id)) FROM m");
+    assert!(error.contains("22012"), "{error}");
+}
+
+#[test]
+fn the_array_of_a_correlated_recursion_has_the_order_of_its_steps() {
+    let path = |order: &str| {
+        format!(
+            "SELECT time, ARRAY(WITH RECURSIVE r (x) AS (SELECT m.v + 9 UNION ALL SELECT x - 1 FROM r WHERE x > 0) SELECT x FROM r {order}) \
+             FROM m WHERE line LIKE 'line 1_' ORDER BY line"
+        )
+    };
+    let mut tables = SeriesTables::start();
+    tables.fill();
+    tables.compare(&[(&path(""), &path("ORDER BY x DESC"))]);
 }

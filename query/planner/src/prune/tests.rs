@@ -27,7 +27,7 @@ use hypertide_sql::{
 use proptest::prelude::*;
 use sqlparser::ast::Statement as Ast;
 
-use super::{condition, predicate};
+use super::{Predicate, condition, implied_terms, predicate};
 use crate::stored_table::StoredTable;
 
 const PARTITIONS: u16 = 3;
@@ -193,6 +193,8 @@ fn terms() -> impl Strategy<Value = String> {
             .prop_map(|(op, t)| format!("time_bucket('1 month', time) {op} TIMESTAMPTZ '{t}Z'")),
         (op.clone(), day).prop_map(|(op, d)| format!("date_trunc('week', time) {op} DATE '{d}'")),
         (stamp.clone(), stamp).prop_map(|(a, b)| format!("time BETWEEN '{a}' AND '{b}'")),
+        (op.clone(), "extract\\(epoch FROM|date_part\\('epoch',", -100i64..100, "|\\.000001|\\.5")
+            .prop_map(|(op, call, hour, rest)| format!("{call} time) {op} {}{rest}", hour * 3600)),
         (op.clone(), place.clone()).prop_map(|(op, place)| format!("location {op} '{place}'")),
         (place.clone(), place)
             .prop_map(|(a, b)| format!("location IN ('{a}', '{b}', 'p', 'q', 'r')")),
@@ -256,6 +258,8 @@ fn filters_leave_chunks_out() {
         ("time_bucket('1 hour', time) < '1970-01-02'", 6),
         ("time_bucket('1 hour', time) >= '1970-01-10'", 3),
         ("CAST(time AS DATE) = '1970-01-02'", 3),
+        ("extract(epoch FROM time) BETWEEN 90000 AND 93600", 3),
+        ("date_part('epoch', time) < 3600", 3),
         ("time > now()", 0),
         ("time > now() - INTERVAL '1 hour' AND value = 1", 0),
         ("location IS NULL", 10),
@@ -289,4 +293,28 @@ fn predicates_keep_only_what_zone_maps_can_answer() {
     for (sql, expected) in cases {
         assert_eq!(predicate(&table(), &[filter(sql)]).to_string(), expected, "{sql}");
     }
+}
+
+#[test]
+fn functions_of_time_imply_bounds() {
+    for (sql, expected) in [
+        ("time::date = '1970-01-02'", "time >= 86400000000 and time < 172800000000"),
+        ("extract(epoch FROM time) >= 60", "time >= 58000001"),
+        ("extract(hour FROM time) = 3", "true"),
+        ("time >= '1970-01-02'", "true"),
+    ] {
+        let terms = implied_terms(&table(), &[filter(sql)]);
+        assert_eq!(Predicate { terms }.to_string(), expected, "{sql}");
+    }
+}
+
+#[test]
+fn a_bucket_whose_start_clocks_skip_keeps_its_first_rows() {
+    // At 01:00 UTC, clocks in Berlin jump from 02:00 to 03:00. The bucket from 02:30 then begins at 01:30 UTC.
+    let bucket =
+        "time_bucket('1 hour', time, 'Europe/Berlin', \"offset\" => interval '30 minutes')";
+    let filter = filter(&format!("{bucket} >= TIMESTAMPTZ '2025-03-30 01:30Z'"));
+    let row = Row { time: 1_743_296_400_000_000, location: None, value: 0 };
+    assert!(passes(&filter, &row));
+    assert!(condition(&table(), &[filter]).time_span().unwrap().contains(row.time));
 }

@@ -168,7 +168,7 @@ impl Lowering<'_> {
     }
 
     /// Adds a column that tells the rows apart.
-    fn number_rows(&mut self, mut rows: Rows) -> Result<(Rows, ColumnId), Error> {
+    pub(super) fn number_rows(&mut self, mut rows: Rows) -> Result<(Rows, ColumnId), Error> {
         let name = self.column_name();
         rows.plan = window_plan(rows.plan, vec![row_number().alias(&name)])?;
         let id = self.column_id();

@@ -24,6 +24,7 @@ mod connectives;
 mod constant;
 mod domain;
 mod expand;
+mod first_rows;
 mod gap_fill;
 mod grouping;
 mod grouping_sets;

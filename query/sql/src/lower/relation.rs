@@ -41,8 +41,11 @@ impl Lowering<'_> {
                 self.map(rows, add, domain)?
             }
             Relation::Filter { input, conditions } => {
-                let rows = self.relation(input, domain)?;
-                self.filter(rows, conditions.iter().flat_map(conjuncts).collect(), domain)?
+                let conditions: Vec<_> = conditions.iter().flat_map(conjuncts).collect();
+                let first =
+                    conditions.iter().find_map(|own| self.first_rows(input, own).map(Box::new));
+                let rows = self.relation(first.as_ref().unwrap_or(input), domain)?;
+                self.filter(rows, conditions, domain)?
             }
             Relation::Join(join) => self.join(join, domain)?,
             Relation::Aggregate(aggregate) => self.aggregate(aggregate, domain)?,

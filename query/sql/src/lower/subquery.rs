@@ -14,7 +14,7 @@ mod guards;
 use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
-    common::{Column, ScalarValue},
+    common::{Column, ScalarValue, tree_node::TreeNode as _},
     functions::expr_fn::coalesce,
     functions_aggregate::expr_fn::{array_agg, count, first_value},
     logical_expr::{
@@ -306,7 +306,15 @@ impl Lowering<'_> {
         let (rows, inner, inner_domain) = self.inner_rows(rows, subquery, domain)?;
         let inner = self.settle(inner, &inner_domain)?;
         let order = order_of(&subquery.relation);
-        let (inner, order) = self.sorts(inner, order, false, &inner_domain)?;
+        let (mut inner, mut order) = self.sorts(inner, order, false, &inner_domain)?;
+        // A recursion gives its rows step by step, which the groups would otherwise mix.
+        if order.is_empty()
+            && inner.plan.exists(|node| Ok(matches!(node, LogicalPlan::RecursiveQuery(_))))?
+        {
+            let number;
+            (inner, number) = self.number_rows(inner)?;
+            order.push(inner.column(number)?.sort(true, false));
+        }
         let (inner, value) = self.column_value(inner, id, &inner_domain)?;
         let item = inner.data_type(&value)?;
         let array = array_agg(value).order_by(order).build()?;

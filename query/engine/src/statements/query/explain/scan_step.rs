@@ -99,9 +99,7 @@ fn print_term(
 
 /// Lists the reasons for which the scan may leave out rows that pass its filter.
 fn list_shortcuts(spec: &ScanSpec) -> Vec<String> {
-    let keys = spec.key_filters.iter();
-    let mut all: Vec<_> =
-        keys.map(|keys| format!("{} among the join's keys", keys.column)).collect();
+    let mut all: Vec<_> = spec.key_filters.iter().map(ToString::to_string).collect();
     if spec.chunks.iter().any(|chunk| chunk.since.is_some()) {
         all.push("rows that the continuous aggregate lacks".to_owned());
     }
