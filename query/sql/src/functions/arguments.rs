@@ -12,13 +12,13 @@
 //!
 //! `Option` of each is a value that may be NULL.
 
-use std::{borrow::Cow, marker::PhantomData, ops::Range, sync::Arc};
+use std::{borrow::Cow, marker::PhantomData, ops::Range, rc::Rc, sync::Arc};
 
 use arrow::{
     array::{
         Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryArray, BinaryBuilder, BooleanArray,
-        BooleanBuilder, Datum, IntervalMonthDayNanoArray, PrimitiveArray, Scalar, StringArray,
-        StringBuilder, UInt32Array, make_array,
+        BooleanBuilder, Datum, IntervalMonthDayNanoArray, PrimitiveArray, PrimitiveBuilder, Scalar,
+        StringArray, StringBuilder, UInt32Array, make_array,
     },
     buffer::{NullBuffer, ScalarBuffer},
     compute::{cast, take},
@@ -414,18 +414,18 @@ macro_rules! fixed_size_values {
         }
 
         impl Output for $native {
-            type Builder = Vec<Option<$native>>;
+            type Builder = PrimitiveBuilder<$arrow>;
 
             fn builder(rows: usize) -> Self::Builder {
-                Vec::with_capacity(rows)
+                PrimitiveBuilder::with_capacity(rows)
             }
 
             fn append(builder: &mut Self::Builder, value: Option<Self>) {
-                builder.push(value);
+                builder.append_option(value);
             }
 
-            fn finish(builder: Self::Builder, result: &DataType) -> Result<ArrayRef, Error> {
-                let array = PrimitiveArray::<$arrow>::from_iter(builder);
+            fn finish(mut builder: Self::Builder, result: &DataType) -> Result<ArrayRef, Error> {
+                let array = builder.finish();
                 if !accepts::<$arrow>(result) {
                     return checked(Arc::new(array), result);
                 }
@@ -558,6 +558,6 @@ macro_rules! variable_size_outputs {
 }
 
 variable_size_outputs! {
-    String => StringBuilder, &str => StringBuilder, Cow<'_, str> => StringBuilder,
+    String => StringBuilder, &str => StringBuilder, Cow<'_, str> => StringBuilder, Rc<str> => StringBuilder,
     Vec<u8> => BinaryBuilder, &[u8] => BinaryBuilder, Cow<'_, [u8]> => BinaryBuilder
 }

@@ -83,7 +83,8 @@ pub fn from_stored(array: &ArrayRef, data_type: &DataType) -> Result<ArrayRef, E
         own if own == array.data_type() => Arc::clone(array),
         DataType::Decimal128(..) => with_precision_of(Arc::clone(array), data_type),
         DataType::LargeBinary => {
-            let (mut wire, mut offsets) = (Vec::new(), Vec::with_capacity(array.len() + 1));
+            let mut wire = Vec::with_capacity((array.len() + 1) * ShortNumeric::USUAL_BYTES);
+            let mut offsets = Vec::with_capacity(array.len() + 1);
             offsets.push(0);
             for value in binary(array)? {
                 match value.map(|value| (value, ShortNumeric::from_compact(value))) {

@@ -1,15 +1,12 @@
 //! Collects the values of a group as a list, for functions such as `array_agg`, `string_agg` and `percentile_cont`.
 
-use std::{ops::Range, sync::Arc};
+use std::{cmp::Ordering, ops::Range, sync::Arc};
 
 use arrow::{
-    array::{
-        Array, ArrayRef, AsArray, DynComparator, ListArray, UInt64Array, make_comparator,
-        new_empty_array,
-    },
-    buffer::{NullBuffer, OffsetBuffer},
-    compute::{SortOptions, concat, take},
-    datatypes::{DataType, Field},
+    array::{Array, ArrayRef, AsArray, ListArray, UInt64Array, make_comparator, new_empty_array},
+    buffer::{NullBuffer, OffsetBuffer, ScalarBuffer},
+    compute::{SortOptions, cast, concat, take},
+    datatypes::{DataType, Field, Float64Type, Int64Type},
 };
 
 use super::{fold::wrong_arguments, group_states::GroupStates};
@@ -73,23 +70,53 @@ fn sort_rows(
     keys: &ArrayRef,
     distinct: bool,
 ) -> Result<Vec<u64>, Error> {
-    let options = SortOptions { descending: false, nulls_first: false };
-    let order: DynComparator = make_comparator(keys, keys, options)?;
-    let compare = |a: &u64, b: &u64| order(*a as usize, *b as usize);
-    let mut sorted = Vec::with_capacity(rows.len());
-    let mut rest = rows.as_slice();
+    if let Some(ranks) = ranks_of(keys)? {
+        let ranked = |row: u64| (ranks.get(row as usize).copied().unwrap_or_default(), row);
+        return Ok(sort_groups(rows.into_iter().map(ranked), lengths, distinct, |a, b| {
+            a.0.cmp(&b.0)
+        }));
+    }
+    let order = make_comparator(keys, keys, SortOptions { descending: false, nulls_first: false })?;
+    let compare = |a: &((), u64), b: &((), u64)| order(a.1 as usize, b.1 as usize);
+    Ok(sort_groups(rows.into_iter().map(|row| ((), row)), lengths, distinct, compare))
+}
+
+/// Returns integers in the order of keys that are numbers or times, and never NULL. They sort several times faster.
+fn ranks_of(keys: &ArrayRef) -> Result<Option<ScalarBuffer<i64>>, Error> {
+    let own = keys.data_type();
+    Ok(if keys.null_count() > 0 {
+        None
+    } else if own.is_floating() {
+        // This is the order of `f64::total_cmp`, as Arrow has it.
+        let rank = |bits: i64| if bits < 0 { bits ^ i64::MAX } else { bits };
+        let floats = cast(keys, &DataType::Float64)?;
+        let floats = floats.as_primitive::<Float64Type>().values().iter();
+        Some(floats.map(|float| rank(float.to_bits().cast_signed())).collect())
+    } else if own.is_signed_integer() || matches!(own, DataType::Timestamp(..) | DataType::Date32) {
+        Some(cast(keys, &DataType::Int64)?.as_primitive::<Int64Type>().values().clone())
+    } else {
+        None
+    })
+}
+
+/// Does the work of [`sort_rows`] for rows that come with a key each.
+fn sort_groups<K>(
+    mut rows: impl ExactSizeIterator<Item = (K, u64)>,
+    lengths: &mut [usize],
+    distinct: bool,
+    compare: impl Fn(&(K, u64), &(K, u64)) -> Ordering,
+) -> Vec<u64> {
+    let (mut sorted, mut own) = (Vec::with_capacity(rows.len()), Vec::new());
     for length in lengths {
-        let (own, others) = rest.split_at(*length);
-        rest = others;
-        let mut own = own.to_vec();
-        own.sort_by(compare);
+        own.extend(rows.by_ref().take(*length));
+        own.sort_by(&compare);
         if distinct {
             own.dedup_by(|a, b| compare(a, b).is_eq());
         }
         *length = own.len();
-        sorted.append(&mut own);
+        sorted.extend(own.drain(..).map(|(_, row)| row));
     }
-    Ok(sorted)
+    sorted
 }
 
 impl GroupStates for Collected {
@@ -178,4 +205,23 @@ impl GroupStates for Collected {
 fn bounds(lists: &ListArray, row: usize) -> Range<usize> {
     let start = lists.value_offsets().get(row).map_or(0, |start| start.unsigned_abs() as usize);
     start..start + lists.value_length(row).unsigned_abs() as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::Float64Array;
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn ranks_have_the_order_of_their_keys(floats in vec(prop::num::f64::ANY, 2), kind in 0..4_usize) {
+            let kinds = [DataType::Float64, DataType::Float32, DataType::Int16, DataType::Int64];
+            let keys = cast(&Float64Array::from(floats), &kinds[kind]).unwrap();
+            let order = make_comparator(&keys, &keys, SortOptions::default()).unwrap();
+            let expected = (keys.null_count() == 0).then(|| order(0, 1));
+            prop_assert_eq!(ranks_of(&keys).unwrap().map(|ranks| ranks[0].cmp(&ranks[1])), expected);
+        }
+    }
 }

@@ -1,74 +1,117 @@
-//! The value that `sum` of numerics folds.
+//! Sums of numerics in binary form.
+
+use std::iter::zip;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray as _, LargeBinaryArray},
+    array::{ArrayRef, AsArray as _},
     datatypes::DataType,
 };
 
+use super::{fold::wrong_arguments, group_states::GroupStates};
 use crate::{
     Error,
-    functions::{Output, Value},
+    functions::Output as _,
     pg_types::numeric::{Numeric, ShortNumeric},
 };
 
-/// A summand or a sum.
-#[derive(Clone, Debug)]
-pub(super) enum NumericSum {
-    Short(ShortNumeric),
-    Long(Box<Numeric>),
+/// The sum of each group.
+#[derive(Default)]
+pub(super) struct NumericSums(Vec<NumericSum>);
+
+/// A sum in two parts.
+#[derive(Clone, Default)]
+struct NumericSum {
+    short: ShortNumeric,
+    long: Option<Box<Numeric>>,
+    has_values: bool,
 }
 
 impl NumericSum {
-    #[inline]
-    pub(super) fn plus(self, other: Self) -> Result<Self, Error> {
-        if let (Self::Short(a), Self::Short(b)) = (&self, &other)
-            && let Some(sum) = a.checked_add(*b)
-        {
-            return Ok(Self::Short(sum));
-        }
-        self.plus_long(other).map(Self::Long)
+    fn total(&self) -> Result<Numeric, Error> {
+        let short = Numeric::from(self.short);
+        self.long.as_ref().map_or_else(|| Ok(short.clone()), |long| long.add(&short))
     }
 
     #[cold]
-    fn plus_long(self, other: Self) -> Result<Box<Numeric>, Error> {
-        self.into_numeric().add(&other.into_numeric()).map(Box::new)
+    fn add_long(&mut self, wire: &[u8]) -> Result<(), Error> {
+        self.long = Some(Box::new(self.total()?.add(&Numeric::from_wire(wire)?)?));
+        self.short = ShortNumeric::default();
+        Ok(())
+    }
+}
+
+impl GroupStates for NumericSums {
+    fn fresh(&self) -> Box<dyn GroupStates> {
+        Box::new(Self::default())
     }
 
-    fn into_numeric(self) -> Numeric {
-        match self {
-            Self::Short(value) => value.into(),
-            Self::Long(value) => *value,
+    fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    fn resize(&mut self, count: usize) {
+        self.0.resize(count, NumericSum::default());
+    }
+
+    fn update(&mut self, arguments: &[ArrayRef], groups: &[usize]) -> Result<(), Error> {
+        let values = arguments.first().and_then(|column| column.as_binary_opt::<i64>());
+        for (wire, group) in zip(values.ok_or_else(wrong_arguments)?, groups) {
+            let Some(wire) = wire else { continue };
+            let sum = self.0.get_mut(*group).expect("groups are numbered below their count");
+            sum.has_values = true;
+            match ShortNumeric::from_wire(wire).and_then(|value| sum.short.checked_add(value)) {
+                Some(short) => sum.short = short,
+                None => sum.add_long(wire)?,
+            }
         }
+        Ok(())
+    }
+
+    fn merge(&mut self, states: &[ArrayRef], groups: &[usize]) -> Result<(), Error> {
+        self.update(states, groups)
+    }
+
+    fn states(&self, count: usize) -> Result<Vec<ArrayRef>, Error> {
+        let totals =
+            self.0.iter().take(count).map(|sum| sum.has_values.then(|| sum.total()).transpose());
+        Ok(vec![Numeric::finish(totals.collect::<Result<_, _>>()?, &DataType::LargeBinary)?])
+    }
+
+    fn remove(&mut self, count: usize) -> Result<(), Error> {
+        self.0.drain(..count);
+        Ok(())
+    }
+
+    fn row_states(&self, arguments: &[ArrayRef]) -> Option<Vec<ArrayRef>> {
+        Some(arguments.to_vec())
+    }
+
+    fn size(&self) -> usize {
+        self.0.capacity() * size_of::<NumericSum>()
     }
 }
 
-impl<'a> Value<'a> for NumericSum {
-    type Array = &'a LargeBinaryArray;
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
 
-    fn open(array: &'a dyn Array) -> Option<Self::Array> {
-        array.as_binary_opt()
-    }
+    use arrow::array::LargeBinaryArray;
+    use proptest::{collection::vec, option, prelude::*};
 
-    #[inline]
-    fn value(array: &Self::Array, row: usize, _null: bool) -> Self {
-        let wire = array.value(row);
-        let long = || Numeric::from_wire(wire).expect("arrays of numerics hold valid values");
-        ShortNumeric::from_wire(wire).map_or_else(|| Self::Long(Box::new(long())), Self::Short)
-    }
-}
+    use super::*;
 
-impl Output for NumericSum {
-    type Builder = <Numeric as Output>::Builder;
-
-    fn builder(rows: usize) -> Self::Builder {
-        Numeric::builder(rows)
-    }
-
-    fn append(builder: &mut Self::Builder, value: Option<Self>) {
-        Numeric::append(builder, value.map(Self::into_numeric));
-    }
-
-    fn finish(builder: Self::Builder, result: &DataType) -> Result<ArrayRef, Error> {
-        Numeric::finish(builder, result)
+    proptest! {
+        #[test]
+        fn sums_that_outgrow_the_short_form_keep_their_digits(
+            texts in vec(option::of("-?[0-9]{1,29}(\\.[0-9]{1,3})?|[0-9]e-4[0-9]|[0-9]{28}|[0-9]{28}|-?Infinity"), 0..6),
+        ) {
+            let values: Vec<_> = texts.iter().map(|text| Some(Numeric::parse(text.as_ref()?).unwrap())).collect();
+            let wires: LargeBinaryArray = values.iter().map(|value| value.as_ref().map(Numeric::to_wire)).collect();
+            let mut sums = NumericSums(vec![NumericSum::default()]);
+            sums.update(&[Arc::new(wires)], &vec![0; values.len()]).unwrap();
+            let expected = values.into_iter().flatten().reduce(|sum, value| sum.add(&value).unwrap());
+            let found = sums.results(1).unwrap();
+            prop_assert_eq!(found.as_binary::<i64>().iter().next().unwrap().map(Vec::from), expected.map(|sum| sum.to_wire()));
+        }
     }
 }

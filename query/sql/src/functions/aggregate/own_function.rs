@@ -27,7 +27,7 @@ use super::{
     fold::{Fold, Folded, wrong_arguments},
     group_states::{FrameRows, GroupStates, ManyGroups, OneGroup},
     histogram::BucketCounts,
-    numeric_sum::NumericSum,
+    numeric_sum::NumericSums,
     stored_states::StoredStates,
     summaries::SUMMARY_DEFINITIONS,
 };
@@ -72,7 +72,7 @@ static DEFINITIONS: [AggregateDefinition; 19] = [
         })
     }),
     AggregateDefinition::new("pg.sum_float8", 1, |_| Ok(Box::new(FloatSums::default()))),
-    AggregateDefinition::new("pg.sum_numeric", 1, |types| fold(types, NumericSum::plus)),
+    AggregateDefinition::new("pg.sum_numeric", 1, |_| Ok(Box::new(NumericSums::default()))),
     AggregateDefinition::new("pg.sum_interval", 1, |types| fold(types, |a: Interval, b| a.plus(b))),
     AggregateDefinition::new("pg.bool_and", 1, |types| fold(types, |a: bool, b| Ok(a && b))),
     AggregateDefinition::new("pg.bool_or", 1, |types| fold(types, |a: bool, b| Ok(a || b))),

@@ -1,15 +1,28 @@
 //! Sums and differences of dates, times, timestamps and intervals.
 
-use arrow::{array::ArrayRef, datatypes::Int64Type};
+use arrow::{
+    array::{ArrayRef, Int64Array},
+    buffer::ScalarBuffer,
+    datatypes::Int64Type,
+};
 
 use super::values::{
     check_date, instant_of, is_infinite, is_infinite_date, session_zone, timestamp_of_date,
 };
 use crate::{
     Error,
-    functions::{Arguments, Function},
-    pg_types::{calendar::DAY_MICROS, interval::Interval, time_zone::OffsetCursor},
+    functions::{Arguments, Function, Value},
+    pg_types::{
+        calendar::DAY_MICROS,
+        interval::Interval,
+        time_zone::{OffsetCursor, Zone},
+    },
 };
+
+/// Greatest distance of a time from 1970, and greatest part of an interval, for which no sum leaves the range of timestamps.
+/// In microseconds: about 4,500 and 570 years.
+const NEAR_MICROS: u64 = 1 << 57;
+const SHIFT_MICROS_MAX: u64 = 1 << 54;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("date_pli", |args| args.binary(date_plus_days)),
@@ -120,6 +133,9 @@ fn move_timestamps(
     interval_at: usize,
     change: fn(Interval) -> Result<Interval, Error>,
 ) -> Result<ArrayRef, Error> {
+    if let Some(shifted) = shift_all(args, [time_at, interval_at], change, Zone::UTC) {
+        return args.relabeled(shifted);
+    }
     let times = args.reader::<i64>(time_at)?;
     let intervals = args.reader::<Interval>(interval_at)?;
     args.relabeled(args.each_number::<Int64Type>(|row| {
@@ -133,10 +149,36 @@ fn move_instants(
     interval_at: usize,
     change: fn(Interval) -> Result<Interval, Error>,
 ) -> Result<ArrayRef, Error> {
-    let mut zone = OffsetCursor::new(session_zone(args, 2)?);
+    let zone = session_zone(args, 2)?;
+    if let Some(shifted) = shift_all(args, [time_at, interval_at], change, zone) {
+        return args.relabeled(shifted);
+    }
+    let mut zone = OffsetCursor::new(zone);
     let times = args.reader::<i64>(time_at)?;
     let intervals = args.reader::<Interval>(interval_at)?;
     args.relabeled(args.each_number::<Int64Type>(|row| {
         change(intervals.value(row))?.added_to_instant(times.value(row), &mut zone)
     })?)
+}
+
+/// Adds an interval to a column; `None` unless it moves all times by the same distance, and none can fail.
+fn shift_all(
+    args: &Arguments,
+    [time_at, interval_at]: [usize; 2],
+    change: fn(Interval) -> Result<Interval, Error>,
+    zone: Zone,
+) -> Option<Int64Array> {
+    if args.is_constant(time_at) || !args.is_constant(interval_at) {
+        return None;
+    }
+    let Interval { months, days, micros } = change(args.reader(interval_at).ok()?.value(0)).ok()?;
+    let is_even = months == 0 && (days == 0 || matches!(zone, Zone::Fixed(_)));
+    let parts = [i64::from(days).saturating_mul(DAY_MICROS), micros];
+    let times: ScalarBuffer<i64> = i64::open(args.array(time_at).ok()?.as_ref())?;
+    let is_safe = parts.iter().all(|part| part.unsigned_abs() < SHIFT_MICROS_MAX)
+        && times.iter().fold(0, |bits, time| bits | time.unsigned_abs()) < NEAR_MICROS;
+    (is_even && is_safe).then(|| {
+        let shift: i64 = parts.iter().sum();
+        Int64Array::new(times.iter().map(|time| time + shift).collect(), args.nulls())
+    })
 }

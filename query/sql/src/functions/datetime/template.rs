@@ -6,7 +6,7 @@ mod pattern;
 mod reader;
 mod writer;
 
-use std::rc::Rc;
+use std::{fmt::Write as _, rc::Rc};
 
 use arrow::{array::ArrayRef, datatypes::Int64Type};
 use date_fields::ReadTime;
@@ -26,19 +26,9 @@ use crate::{
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("timestamp_to_char", |args| {
-        format_times(args, &mut |time| ShownTime::of_local(time, 0, String::new))
-    }),
-    Function::new("timestamptz_to_char", |args| {
-        let zone = session_zone(args, 2)?;
-        let mut offsets = OffsetCursor::new(zone);
-        format_times(args, &mut |instant| {
-            let offset = offsets.offset_at(instant);
-            let local = instant.saturating_add(offset);
-            ShownTime::of_local(local, offset / SECOND_MICROS, || zone.abbreviation_at(instant))
-        })
-    })
-    .zoned(),
+    Function::new("timestamp_to_char", |args| format_times(args, None)),
+    Function::new("timestamptz_to_char", |args| format_times(args, Some(session_zone(args, 2)?)))
+        .zoned(),
     Function::new("interval_to_char", |args| {
         let intervals = args.reader::<Interval>(0)?;
         let templates = args.reader::<&str>(1)?;
@@ -46,28 +36,43 @@ pub(super) const FUNCTIONS: &[Function] = &[
         args.each_row(&mut |row| {
             let template = last.get(templates.value(row), |text| {
                 let template = Template::parse(text);
-                template.check_interval().map(|()| Rc::new(template))
+                template.check_interval().map(|()| template)
             })?;
             let time = ShownTime::of_interval(intervals.value(row));
-            Ok((!template.empty).then(|| Shown { template: Rc::clone(template), time }))
+            Ok((!template.empty).then(|| Shown { template, time }.to_string()))
         })
     }),
     Function::new("to_date", to_date),
     Function::new("to_timestamp", to_timestamp).zoned(),
 ];
 
-fn format_times(
-    args: &Arguments,
-    show: &mut dyn FnMut(i64) -> ShownTime,
-) -> Result<ArrayRef, Error> {
+/// Writes times, in a zone if they have one. Rows are mostly sorted by time, so that many get the text of the row before.
+fn format_times(args: &Arguments, zone: Option<Zone>) -> Result<ArrayRef, Error> {
     let times = args.reader::<i64>(0)?;
     let templates = args.reader::<&str>(1)?;
-    let mut last = LastText::new();
+    let mut offsets = OffsetCursor::new(zone.unwrap_or(Zone::UTC));
+    let (mut last, mut written) = (LastText::new(), String::new());
     args.each_row(&mut |row| {
-        let template = last.get(templates.value(row), |text| Ok(Rc::new(Template::parse(text))))?;
-        let time = times.value(row);
-        let shown = !template.empty && !is_infinite(time);
-        Ok(shown.then(|| Shown { template: Rc::clone(template), time: show(time) }))
+        let (template, unit, known) = last.get(templates.value(row), |text| {
+            let template = Template::parse(text);
+            let unit = template.unit_micros();
+            Ok((template, unit, None))
+        })?;
+        let instant = times.value(row);
+        if template.empty || is_infinite(instant) {
+            return Ok(None);
+        }
+        let offset = offsets.offset_at(instant);
+        let local = instant.saturating_add(offset);
+        let period = (local.div_euclid(*unit), offset);
+        if known.as_ref().is_none_or(|(own, _)| *own != period) {
+            let name = || zone.map(|zone| zone.abbreviation_at(instant)).unwrap_or_default();
+            let time = ShownTime::of_local(local, offset / SECOND_MICROS, name);
+            written.clear();
+            write!(written, "{}", Shown { template, time }).expect("a string takes any text");
+            *known = Some((period, Rc::<str>::from(written.as_str())));
+        }
+        Ok(known.as_ref().map(|(_, text)| Rc::clone(text)))
     })
 }
 

@@ -143,7 +143,14 @@ fn a_batch_has_the_answers_of_its_rows() {
 }
 
 /// Calls over times near a change of clocks: kernel and the arguments before and after the time.
-const CACHED: [(&str, &[&str], &[&str]); 9] = [
+const CACHED: [(&str, &[&str], &[&str]); 16] = [
+    ("timestamptz_pl_interval", &[], &["interval:1 day"]),
+    ("timestamptz_pl_interval", &[], &["interval:NULL"]),
+    ("timestamptz_mi_interval", &[], &["interval:01:30:00"]),
+    ("timestamptz_to_char", &[], &["text:YYYY-MM-DD Dy"]),
+    ("timestamptz_to_char", &[], &["text:DD OF"]),
+    ("timestamptz_to_char", &[], &["text:AM"]),
+    ("timestamptz_to_char", &[], &["text:MI TZ"]),
     ("timestamptz_trunc", &["text:hour"], &[]),
     ("timestamptz_trunc", &["text:day"], &[]),
     ("timestamptz_trunc", &["text:week"], &[]),
@@ -186,7 +193,7 @@ fn remembered_results_end_with_their_offset() {
                 .map(|arguments| Call {
                     zone: "Europe/Berlin",
                     kernel,
-                    result: "timestamptz",
+                    result: if kernel.ends_with("to_char") { "text" } else { "timestamptz" },
                     arguments,
                 })
                 .collect();

@@ -71,11 +71,10 @@ impl<T> LastText<T> {
         text: &str,
         read: impl FnOnce(&str) -> Result<T, Error>,
     ) -> Result<&mut T, Error> {
-        let last = match self.last.take() {
-            Some(last) if last.0 == text => last,
-            _ => (text.to_owned(), read(text)?),
-        };
-        Ok(&mut self.last.insert(last).1)
+        if self.last.as_ref().is_none_or(|(known, _)| known != text) {
+            self.last = Some((text.to_owned(), read(text)?));
+        }
+        Ok(&mut self.last.as_mut().expect("it was just set").1)
     }
 }
 

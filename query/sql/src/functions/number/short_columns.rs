@@ -19,9 +19,6 @@ use crate::{functions::Arguments, pg_types::numeric::ShortNumeric};
 /// the binary form.
 pub(in crate::functions) const SHORT_FORM: DataType = DataType::Decimal128(0, 0);
 
-/// Room for each row in a new array of binary forms or keys, in bytes.
-const ROW_BYTES: usize = 16;
-
 /// The values of an argument.
 struct ShortColumn {
     bits: ScalarBuffer<i128>,
@@ -145,7 +142,7 @@ fn byte_strings<O: OffsetSizeTrait>(
     nulls: Option<NullBuffer>,
     write: impl Fn(ShortNumeric, &mut Vec<u8>),
 ) -> Option<ArrayRef> {
-    let mut bytes = Vec::with_capacity((values.len() + 1) * ROW_BYTES);
+    let mut bytes = Vec::with_capacity((values.len() + 1) * ShortNumeric::USUAL_BYTES);
     let mut offsets = Vec::with_capacity(values.len() + 1);
     offsets.push(O::default());
     for value in values {

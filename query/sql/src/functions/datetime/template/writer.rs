@@ -1,26 +1,14 @@
 //! Writes a time by a template.
 
-use std::{
-    fmt::{self, Write},
-    rc::Rc,
-};
-
-use arrow::{
-    array::{ArrayRef, StringBuilder},
-    datatypes::DataType,
-};
+use std::fmt::{self, Write};
 
 use super::{
     names::{DAYS, MONTHS, ROMAN_MONTHS},
     pattern::{Field, LetterCase, Node, Pattern, Template},
 };
-use crate::{
-    Error,
-    functions::Output,
-    pg_types::{
-        calendar::{self, DAY_MICROS, SECOND_MICROS, UNIX_EPOCH_JULIAN},
-        interval::Interval,
-    },
+use crate::pg_types::{
+    calendar::{self, DAY_MICROS, SECOND_MICROS, UNIX_EPOCH_JULIAN},
+    interval::Interval,
 };
 
 /// Width of the names of months and days.
@@ -91,12 +79,29 @@ impl ShownTime {
 
 /// A time with the template by which it is written.
 #[derive(Debug)]
-pub(super) struct Shown {
-    pub(super) template: Rc<Template>,
+pub(super) struct Shown<'a> {
+    pub(super) template: &'a Template,
     pub(super) time: ShownTime,
 }
 
-impl fmt::Display for Shown {
+impl Template {
+    /// Returns the length of the periods of local time within which it gives one text for one offset, in microseconds.
+    pub(super) fn unit_micros(&self) -> i64 {
+        let units = self.nodes.iter().map(|node| {
+            let Node::Field(field) = node else { return DAY_MICROS };
+            match field.pattern {
+                Pattern::Half(_) | Pattern::Hour12 | Pattern::Hour24 => 3600 * SECOND_MICROS,
+                Pattern::Minute => 60 * SECOND_MICROS,
+                Pattern::Second | Pattern::SecondOfDay | Pattern::ZoneName => SECOND_MICROS,
+                Pattern::Fraction(_) | Pattern::Millisecond | Pattern::Microsecond => 1,
+                _ => DAY_MICROS,
+            }
+        });
+        units.min().unwrap_or(DAY_MICROS)
+    }
+}
+
+impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.template.nodes.iter().try_for_each(|node| match node {
             Node::Field(field) => write_field(f, field, &self.time),
@@ -104,29 +109,6 @@ impl fmt::Display for Shown {
                 f.write_char(*letter)
             }
         })
-    }
-}
-
-impl Output for Shown {
-    type Builder = StringBuilder;
-
-    fn builder(rows: usize) -> Self::Builder {
-        StringBuilder::with_capacity(rows, 0)
-    }
-
-    fn append(builder: &mut Self::Builder, value: Option<Self>) {
-        match value {
-            // Writes into the array, without a text of its own for each row. This cannot fail.
-            Some(value) => {
-                let _ = write!(builder, "{value}");
-                builder.append_value("");
-            }
-            None => builder.append_null(),
-        }
-    }
-
-    fn finish(builder: Self::Builder, result: &DataType) -> Result<ArrayRef, Error> {
-        String::finish(builder, result)
     }
 }
 

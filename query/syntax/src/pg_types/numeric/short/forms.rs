@@ -1,9 +1,8 @@
 //! Short numerics from and to floats, and the [binary forms](super::super::wire) and [stored form](super::super::compact) of numerics.
 
-use super::{ShortNumeric, append_zeros, power, quotient};
+use super::{ShortNumeric, append_zeros, power};
 use crate::pg_types::numeric::{
     conversion::{FLOAT8_DIGITS, exact_float},
-    wide_integer::Rounding,
     wire::{CHUNK, GROUP, GROUP_DIGITS, KEY_NEGATIVE, KEY_POSITIVE, KEY_ZERO, NEGATIVE, POSITIVE},
 };
 
@@ -24,8 +23,11 @@ struct DigitGroups {
 }
 
 impl ShortNumeric {
+    /// Room that the binary form or the key of most values needs, in bytes.
+    pub const USUAL_BYTES: usize = 16;
+
     /// Reads PostgreSQL's binary form, which must be valid.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn from_wire(bytes: &[u8]) -> Option<Self> {
         let [_, weight, sign, scale, digits @ ..] = bytes.as_chunks::<2>().0 else { return None };
@@ -33,32 +35,35 @@ impl ShortNumeric {
         if !matches!(sign, POSITIVE | NEGATIVE) || digits.len() > GROUPS_MAX {
             return None;
         }
-        let add = |value, digit: &[u8; 2]| {
-            value * i128::from(GROUP) + i128::from(u16::from_be_bytes(*digit))
-        };
-        let number = digits.iter().fold(0, add);
-        // Decimal places of the last digit.
+        let value = |digit: &[u8; 2]| u16::from_be_bytes(*digit);
+        let Some((last, others)) = digits.split_last() else { return Self::new(0, scale.into()) };
+        let add = |number, digit| number * i128::from(GROUP) + i128::from(value(digit));
+        let others = others.iter().fold(0, add);
+        // Decimal places of the last digit. Up to three of them lie beyond the scale.
         let places = (digits.len() as i32 - 1 - i32::from(i16::from_be_bytes(*weight)))
             * GROUP_DIGITS.cast_signed();
         let magnitude = match i32::from(scale) - places {
-            zeros @ 0.. => append_zeros(number, zeros.unsigned_abs())?,
-            dropped => quotient(number, power(dropped.unsigned_abs())?, Rounding::Truncate)?,
+            -1 => others * 1000 + i128::from(value(last) / 10),
+            -2 => others * 100 + i128::from(value(last) / 100),
+            -3 => others * 10 + i128::from(value(last) / 1000),
+            zeros => append_zeros(add(others, last), u32::try_from(zeros).ok()?)?,
         };
         Self::new(if sign == NEGATIVE { -magnitude } else { magnitude }, scale.into())
     }
 
     /// Appends PostgreSQL's binary form.
-    #[inline]
+    #[inline(always)]
     pub fn write_wire(self, out: &mut Vec<u8>) {
         let DigitGroups { digits, count, weight } = self.groups();
         let sign = if self.0 < 0 { NEGATIVE } else { POSITIVE };
-        let header = [count as u16, weight.cast_unsigned(), sign, self.scale() as u16];
-        out.extend_from_slice(header.map(u16::to_be_bytes).as_flattened());
+        let words = [count as u16, weight.cast_unsigned(), sign, self.scale() as u16];
+        let header = words.iter().fold(0, |header, word| header << u16::BITS | u64::from(*word));
+        out.extend_from_slice(&header.to_be_bytes());
         append_groups(out, digits, count);
     }
 
     /// Appends the [key](super::Numeric::key).
-    #[inline]
+    #[inline(always)]
     pub fn write_key(self, out: &mut Vec<u8>) {
         let DigitGroups { digits, count, weight } = self.groups();
         if count == 0 {
@@ -71,30 +76,27 @@ impl ShortNumeric {
         out.extend_from_slice(&[mask as u8; 2]);
     }
 
-    #[inline]
+    #[inline(always)]
     fn groups(self) -> DigitGroups {
         // Digits to base 10000 do not cross the decimal point, so the last one may have to be filled up.
         let missing = self.scale().wrapping_neg() % GROUP_DIGITS;
         let filled = self.unscaled().unsigned_abs() * power(missing).unwrap_or(1).unsigned_abs();
-        let (mut digits, mut all) = (0, 0);
-        let mut prepend = |mut number: u64, least: i16| {
-            while number > 0 || all < least {
-                let digit = u128::from(number % u64::from(GROUP));
-                digits = digits >> u16::BITS | digit << (u128::BITS - u16::BITS);
-                number /= u64::from(GROUP);
-                all += 1;
+        let all = match filled < CHUNK {
+            true => four_groups(filled as u64),
+            false => {
+                four_groups((filled / CHUNK) as u64) << u64::BITS
+                    | four_groups((filled % CHUNK) as u64)
             }
         };
-        match u64::try_from(filled) {
-            Ok(number) => prepend(number, 0),
-            Err(_) => {
-                prepend((filled % CHUNK) as u64, GROUPS_MAX as i16 / 2);
-                prepend((filled / CHUNK) as u64, 0);
-            }
+        if all == 0 {
+            return DigitGroups { digits: 0, count: 0, weight: 0 };
         }
-        let count = GROUPS_MAX - (u128::trailing_zeros(digits) / u16::BITS) as usize;
-        let places = self.scale().div_ceil(GROUP_DIGITS) as i16;
-        DigitGroups { digits, count, weight: if count == 0 { 0 } else { all - 1 - places } }
+        let (before, after) = (all.leading_zeros() / u16::BITS, all.trailing_zeros() / u16::BITS);
+        DigitGroups {
+            digits: all << (before * u16::BITS),
+            count: GROUPS_MAX - (before + after) as usize,
+            weight: GROUPS_MAX as i16 - 1 - (before + self.scale().div_ceil(GROUP_DIGITS)) as i16,
+        }
     }
 
     /// Reads the form of chunk stores.
@@ -145,6 +147,16 @@ impl ShortNumeric {
     pub fn to_f64(self) -> Option<f64> {
         exact_float(self.unscaled(), self.scale())
     }
+}
+
+/// Returns the digits to base 10000 of a number below [`CHUNK`], in 16 bits each.
+#[inline]
+fn four_groups(number: u64) -> u128 {
+    let group = u32::from(GROUP);
+    let two =
+        |half: u64| u64::from(half as u32 / group) << u16::BITS | u64::from(half as u32 % group);
+    let half = u64::from(group * group);
+    (two(number / half) << u32::BITS | two(number % half)).into()
 }
 
 /// Appends the first digits. Copying all and cutting the rest is faster than a copy of varying length.
