@@ -48,10 +48,10 @@ use crate::{
 
 pub(crate) mod claims;
 mod contention;
+mod due_work;
 mod own_deletes;
 mod own_view;
 pub(crate) mod part_index;
-mod purge_times;
 mod removed;
 mod replica_map;
 mod reports;
@@ -63,18 +63,15 @@ mod tail;
 mod undone;
 mod witness;
 
+use due_work::DeleteArrival;
 pub(crate) use own_deletes::OwnDeletes;
 use own_view::OwnViews;
-use purge_times::DeleteArrival;
 pub(crate) use removed::Presence;
 use removed::Removed;
 use replica_map::ReplicaMap;
 pub(crate) use replica_map::StoreVersion;
 pub(crate) use reserved::last_reserved;
 pub(crate) use scan_view::View;
-
-/// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
-const COMMITS_MAX: usize = 256;
 
 /// Hashes a transaction's rows for one chunk: xxh3-128 over the big-endian hashes of its parts, in order of their
 /// numbers.
@@ -475,30 +472,6 @@ impl Replicas {
         let spec = replica.spec.clone()?;
         let deletes = Arc::clone(&replica.deletes);
         (!commits.is_empty()).then_some(FlushPlan { spec, commits, to: replica.applied, deletes })
-    }
-
-    /// Returns chunks whose applied commits take at least `bytes`, are older than `age`, or are very many; largest first.
-    pub(crate) fn due(&self, bytes: usize, age: Duration, now: Instant) -> Vec<ChunkId> {
-        let mut due = Vec::new();
-        for (chunk, replica) in self.chunks.active() {
-            let ready = || replica.commits.range(..=replica.applied.csn).map(|(_, commit)| commit);
-            let size: usize = ready().map(|commit| commit.bytes).sum();
-            let old = ready().any(|commit| now.saturating_duration_since(commit.since) >= age);
-            let many = ready().nth(COMMITS_MAX).is_some();
-            let due_now = size >= bytes || old || many;
-            if ready().next().is_some() && due_now && replica.damaged.is_none() {
-                due.push((std::cmp::Reverse(size), *chunk));
-            }
-        }
-        due.sort_unstable();
-        due.into_iter().map(|(_, chunk)| chunk).collect()
-    }
-
-    /// Returns the chunks with so many segments that a merge is due, and the number of segments of each.
-    pub(crate) fn crowded(&self) -> BTreeMap<ChunkId, u64> {
-        let stays = |replica: &Replica| !replica.wrong() && replica.removed.is_none();
-        let crowded = self.chunks.active().filter(|(_, one)| one.is_crowded() && stays(one));
-        crowded.map(|(chunk, replica)| (*chunk, replica.stored.segments)).collect()
     }
 
     /// Lets periodic tasks skip the replicas that are idle now, until these change again.

@@ -27,6 +27,8 @@ use hypertide_sql::{
 const DAY_NANOS: i128 = 86_400_000_000_000;
 /// Greatest number of days in a month.
 const MONTH_DAYS_MAX: i128 = 31;
+/// Greatest offset of a zone such as `UTC+167`, with summer time, in days.
+const OFFSET_DAYS_MAX: i128 = 8;
 /// Seconds since 1970 that are converted into times.
 const EPOCH_SECONDS: std::ops::Range<f64> = -1e12..1e12;
 
@@ -359,8 +361,12 @@ fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Exp
     // Buckets and units of local time may be an hour or two longer than others. If clocks skip their start, it lies after their first rows.
     Some(match (name.strip_prefix(KERNEL_PREFIX).unwrap_or(name), arguments) {
         ("time_bucket" | "uuid_bucket", [width, time]) => (time, bucket_width(width)?, 0),
-        ("time_bucket" | "uuid_bucket", [width, time, ..]) => (time, bucket_width(width)? + day, 0),
-        ("time_bucket_zone" | "uuid_bucket_zone", [width, time, zone, ..]) => {
+        ("time_bucket" | "uuid_bucket", [width, time, shift]) if is_even_shift(shift) => {
+            (time, bucket_width(width)? + day, 0)
+        }
+        ("time_bucket_zone" | "uuid_bucket_zone", [width, time, zone, _, shift])
+            if is_even_shift(shift) =>
+        {
             (time, bucket_width(width)? + day, local_offset(zone))
         }
         ("date_trunc" | "timestamp_trunc", [unit, time, ..]) => (time, unit_width(unit)? + day, 0),
@@ -382,16 +388,28 @@ fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Exp
     })
 }
 
+/// Returns true if the origin or offset of buckets certainly has no months. These move the last days of a month by another distance.
+fn is_even_shift(shift: &Expr) -> bool {
+    match shift {
+        Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(offset)), _) => offset.months == 0,
+        other => matches!(other, Expr::Literal(..)),
+    }
+}
+
 /// Returns the greatest difference between local time and UTC, in microseconds.
 fn local_offset(zone: &Expr) -> i128 {
-    match zone {
-        Expr::Literal(ScalarValue::Utf8(Some(zone)), _)
-            if is_utc(TextStyle::zone_name_in(zone)) =>
-        {
-            0
-        }
-        _ => i128::from(DAY_MICROS),
-    }
+    let name = zone.as_literal().and_then(ScalarValue::try_as_str).flatten();
+    // Hours in a name, which minutes and seconds may follow after colons.
+    let is_near = |time: &str| {
+        let hours = time.split(':').next().unwrap_or(time);
+        hours.is_empty() || hours.parse().is_ok_and(|hours: u8| hours < 23)
+    };
+    let days = match name.map(TextStyle::zone_name_in) {
+        Some(name) if is_utc(name) => 0,
+        Some(name) if name.split(|own: char| !own.is_ascii_digit() && own != ':').all(is_near) => 1,
+        _ => OFFSET_DAYS_MAX,
+    };
+    days * i128::from(DAY_MICROS)
 }
 
 /// Returns true for the names of UTC, in which timestamps are stored.

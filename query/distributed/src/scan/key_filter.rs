@@ -32,7 +32,7 @@ const LISTED_KEYS_MAX: usize = 64;
 /// The same for a column with an index.
 const INDEXED_KEYS_MAX: usize = 1024;
 
-/// How the join compares a column of the scan with the values of its build side.
+/// The join's comparison of a column of the scan with the values of its build side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyMatch {
     Equal,

@@ -246,6 +246,9 @@ fn a_filter_on_the_first_row_number_needs_no_window() {
     let mut queries = vec![
         format!("SELECT count(*) FROM {} WHERE @ = 1", numbered("PARTITION BY id, v")),
         format!("SELECT line FROM {} WHERE @ = 1", numbered("ORDER BY line")),
+        "SELECT x FROM (SELECT x, row_number() OVER (PARTITION BY x ORDER BY i DESC) AS n \
+         FROM (VALUES (1, 0::float8), (2, '-0')) v (i, x)) m WHERE @ = 1"
+            .to_owned(),
         format!("SELECT line FROM {} WHERE @ < 2 ORDER BY 1", numbered("PARTITION BY v / 2.0 ORDER BY code, line DESC")),
         format!("WITH l AS (SELECT n AS k, v + n AS w, host FROM {last}) SELECT * FROM (SELECT k AS n, w, host FROM l) l WHERE @ = 1 ORDER BY 3"),
         "SELECT n, total FROM (SELECT row_number() OVER w AS n, count(*) OVER w AS total FROM m WINDOW w AS (PARTITION BY id)) m \

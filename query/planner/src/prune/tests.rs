@@ -260,6 +260,7 @@ fn filters_leave_chunks_out() {
         ("CAST(time AS DATE) = '1970-01-02'", 3),
         ("extract(epoch FROM time) BETWEEN 90000 AND 93600", 3),
         ("date_part('epoch', time) < 3600", 3),
+        ("time_bucket('1 hour', time, '+05:30') >= '1970-01-10'", 6),
         ("time > now()", 0),
         ("time > now() - INTERVAL '1 hour' AND value = 1", 0),
         ("location IS NULL", 10),
@@ -309,12 +310,18 @@ fn functions_of_time_imply_bounds() {
 }
 
 #[test]
-fn a_bucket_whose_start_clocks_skip_keeps_its_first_rows() {
-    // At 01:00 UTC, clocks in Berlin jump from 02:00 to 03:00. The bucket from 02:30 then begins at 01:30 UTC.
-    let bucket =
-        "time_bucket('1 hour', time, 'Europe/Berlin', \"offset\" => interval '30 minutes')";
-    let filter = filter(&format!("{bucket} >= TIMESTAMPTZ '2025-03-30 01:30Z'"));
+fn values_that_lie_far_from_their_time_keep_their_rows() {
+    // 2025-03-30 01:00 UTC, when clocks in Berlin jump from 02:00 to 03:00.
     let row = Row { time: 1_743_296_400_000_000, location: None, value: 0 };
-    assert!(passes(&filter, &row));
-    assert!(condition(&table(), &[filter]).time_span().unwrap().contains(row.time));
+    for sql in [
+        "time_bucket('1 hour', time, 'Europe/Berlin', \"offset\" => '30 min') >= '2025-03-30 01:30Z'",
+        "time_bucket('1 hour', time, interval '1 month') < '2025-03-28 02:00Z'",
+        "time_bucket('1 hour', time, 'UTC', \"offset\" => '1 month') < '2025-03-28 02:00Z'",
+        "time AT TIME ZONE 'UTC+30' = '2025-03-28 19:00'",
+        "time AT TIME ZONE coalesce(location, 'UTC-100') > '2025-04-03'",
+    ] {
+        let filter = filter(sql);
+        assert!(passes(&filter, &row), "{sql}");
+        assert!(condition(&table(), &[filter]).time_span().unwrap().contains(row.time), "{sql}");
+    }
 }

@@ -12,7 +12,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arrow::datatypes::DataType;
 use datafusion::{
     common::Column,
     functions_aggregate::expr_fn::count,
@@ -34,7 +33,6 @@ use crate::{
     Error,
     binder::tree::{Aggregate, AggregateCall, Relation, Scalar, SortKey},
     functions::aggregate::{AggregateRequest, OrderKey, first_value_by, plan_aggregate},
-    pg_types::pg_type::PgType,
 };
 
 /// Expressions of an aggregate node.
@@ -191,15 +189,10 @@ impl Lowering<'_> {
         let mut results = Vec::new();
         for (id, column) in &rows.columns {
             let column = Expr::Column(column.clone());
-            let key = match rows.data_type(&column)? {
-                DataType::Float32 => self.key(&rows, column.clone(), PgType::FLOAT4)?,
-                DataType::Float64 => self.key(&rows, column.clone(), PgType::FLOAT8)?,
-                _ => column.clone(),
-            };
             results.push((
                 *id,
-                match grouping.keys.contains(&key) {
-                    true => grouping.keys.add(key),
+                match grouping.keys.contains(&column) {
+                    true => grouping.keys.add(column),
                     false => grouping.aggregates.add(first_value_by(column, order.to_vec())),
                 },
             ));

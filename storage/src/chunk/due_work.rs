@@ -1,12 +1,17 @@
-//! The time for which a chunk keeps its deleted rows.
+//! The moments at which a chunk is due for a flush, a merge, or a purge of its deleted rows.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{Replica, Replicas};
 use crate::store::DELETES_COST_MAX;
 
+/// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
+const COMMITS_MAX: usize = 256;
 /// If a chunk has many deletes, a purge is worthwhile once it removes their cost divided by this number.
 const PURGED_SHARE: u64 = 8;
 
@@ -25,6 +30,30 @@ impl DeleteArrival {
 }
 
 impl Replicas {
+    /// Returns chunks whose applied commits take at least `bytes`, are older than `age`, or are very many; largest first.
+    pub(crate) fn due(&self, bytes: usize, age: Duration, now: Instant) -> Vec<ChunkId> {
+        let mut due = Vec::new();
+        for (chunk, replica) in self.chunks.active() {
+            let ready = || replica.commits.range(..=replica.applied.csn).map(|(_, commit)| commit);
+            let size: usize = ready().map(|commit| commit.bytes).sum();
+            let old = ready().any(|commit| now.saturating_duration_since(commit.since) >= age);
+            let many = ready().nth(COMMITS_MAX).is_some();
+            let due_now = size >= bytes || old || many;
+            if ready().next().is_some() && due_now && replica.damaged.is_none() {
+                due.push((std::cmp::Reverse(size), *chunk));
+            }
+        }
+        due.sort_unstable();
+        due.into_iter().map(|(_, chunk)| chunk).collect()
+    }
+
+    /// Returns the chunks with so many segments that a merge is due, and the number of segments of each.
+    pub(crate) fn crowded(&self) -> BTreeMap<ChunkId, u64> {
+        let stays = |replica: &Replica| !replica.wrong() && replica.removed.is_none();
+        let crowded = self.chunks.active().filter(|(_, one)| one.is_crowded() && stays(one));
+        crowded.map(|(chunk, replica)| (*chunk, replica.stored.segments)).collect()
+    }
+
     /// Returns the cost of the deletes whose rows have not been purged yet.
     pub(crate) fn deletes_cost(&self, chunk: ChunkId) -> u64 {
         let Some(replica) = self.chunks.get(&chunk) else { return 0 };
