@@ -71,7 +71,7 @@ fn sort_rows(
     distinct: bool,
 ) -> Result<Vec<u64>, Error> {
     if let Some(ranks) = ranks_of(keys)? {
-        let ranked = |row: u64| (ranks.get(row as usize).copied().unwrap_or_default(), row);
+        let ranked = |row: u64| (*ranks.get(row as usize).expect("each row has a key"), row);
         return Ok(sort_groups(rows.into_iter().map(ranked), lengths, distinct, |a, b| {
             a.0.cmp(&b.0)
         }));

@@ -54,7 +54,7 @@ impl ShortColumn {
 
     #[inline]
     fn value(&self, row: usize) -> ShortNumeric {
-        ShortNumeric::from_bits(self.bits.get(row & self.row_mask).copied().unwrap_or_default())
+        ShortNumeric::from_bits(*self.bits.get(row & self.row_mask).expect("each row has a value"))
     }
 }
 
