@@ -8,7 +8,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -78,14 +78,18 @@ def load_server(server: RunningServer, directory: Path) -> None:
     server.execute("SET timezone = 'UTC'", *(f"CREATE TABLE {table} ({columns})" for table, columns in COLUMNS.items()))
     if server.is_hypertide:
         server.execute(HYPERTABLE)
+    copy_files(server, directory, COLUMNS)
+    server.execute(*INDEXES, *(COMPRESSION if server.is_hypertide else []), "VACUUM ANALYZE")
+
+
+def copy_files(server: RunningServer, directory: Path, tables: Iterable[str]) -> None:
     start = time.monotonic()
-    for table in COLUMNS:
+    for table in tables:
         with (directory / f"{table}.csv").open("rb") as file:
             while rows := file.read(COPY_BYTES) + file.readline():
                 with server.connection.cursor().copy(f"COPY {table} FROM STDIN (FORMAT csv)") as copy:
                     copy.write(rows)
     print(f"COPY into {'Hypertide' if server.is_hypertide else 'PostgreSQL'} took {time.monotonic() - start:.1f} s", file=sys.stderr)
-    server.execute(*INDEXES, *(COMPRESSION if server.is_hypertide else []), "VACUUM ANALYZE")
 
 
 def best_time(run: Callable[[], object]) -> float:

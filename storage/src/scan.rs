@@ -30,6 +30,7 @@ mod latest;
 mod listed;
 mod numbers;
 mod recent;
+mod sample;
 mod since;
 mod top;
 
@@ -47,6 +48,7 @@ use self::{
     indexed::IndexedRows,
     latest::Finder,
     recent::RecentCursor,
+    sample::RowSampler,
     since::PassingShare,
     top::{BestRows, Ranked},
 };
@@ -55,6 +57,7 @@ pub use self::{
     indexed::IndexLookup,
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
+    sample::SampleShares,
     since::RowsSince,
     top::Top,
 };
@@ -192,6 +195,7 @@ pub struct Scan {
     finder: Option<Finder>,
     /// Selects the useful rows in a top-k scan.
     best: Option<BestRows>,
+    sampler: Option<RowSampler>,
     lookups: Arc<[IndexLookup]>,
     has_built_index: bool,
     stats: ScanStats,
@@ -226,6 +230,7 @@ impl Scan {
             narrowed: Vec::new(),
             finder: None,
             best: None,
+            sampler: None,
             lookups: Arc::default(),
             has_built_index: false,
             stats,
@@ -279,7 +284,7 @@ impl Scan {
             let Some((candidate, block)) = self.next_block() else {
                 return self.next_recent();
             };
-            if !self.may_hold_narrowed(&candidate, block) {
+            if !self.may_hold_narrowed(&candidate, block) || !self.samples_block() {
                 continue;
             }
             let place = candidate.at(block);
@@ -361,7 +366,7 @@ impl Scan {
         let narrowed = self.narrowed.clone();
         while let Some(slice) = self.next_recent_slice(&narrowed)? {
             let rows = self.blocks.select(&slice, &narrowed, &mut self.stats)?;
-            if rows.is_some() {
+            if rows.is_some() && self.samples_block() {
                 return Ok(rows);
             }
         }
@@ -426,7 +431,7 @@ impl Iterator for Scan {
             return None;
         }
         match self.advance() {
-            Ok(Some(batch)) => self.within_limit(batch).map(Ok),
+            Ok(Some(batch)) => self.within_limit(batch).map(|rows| self.sample_rows(rows)),
             Ok(None) => {
                 self.ended = true;
                 None

@@ -16,6 +16,7 @@ pub(super) mod hypertable;
 pub(super) mod job;
 mod materialized_view;
 mod sequence;
+mod series_columns;
 mod set_schema;
 pub(super) mod table;
 pub(super) mod trigger;

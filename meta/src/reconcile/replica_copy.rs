@@ -10,7 +10,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Rid},
     version::ClusterVersion,
-    wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits},
+    wire::storage::{CatchUpReply, CatchUpRequest, LostCommits},
 };
 use tonic::Request;
 
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     Error,
-    catalog::{Catalog, Chunk, ChunkOrigin, ChunkState, Command, Held, Joiner, Loss, Outcome},
+    catalog::{Catalog, Chunk, ChunkState, Command, Held, Joiner, Loss, Outcome},
     node::{CatalogWriter, Image, MetaNode},
 };
 
@@ -211,7 +211,7 @@ impl Copy<'_> {
         let request = Request::new(CatchUpRequest {
             cluster: Bytes::copy_from_slice(&cluster.0),
             rid: Some(self.target.into()),
-            spec: Some(spec(&image, now)),
+            spec: Some(image.catalog.chunk_spec(image.catalog.table(now.table), now)),
             epoch: now.epoch.0,
             source: address_of(&image, self.source)?,
             source_rid: Some(self.source.into()),
@@ -245,24 +245,6 @@ pub(super) fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
 
 fn lost_commits(loss: &Loss) -> LostCommits {
     LostCommits { after_csn: loss.after.0, up_to_csn: loss.up_to.0 }
-}
-
-/// Returns the properties of a chunk that a data node needs to store it.
-fn spec(image: &Image, chunk: &Chunk) -> ChunkSpec {
-    let table = image.catalog.table(chunk.table);
-    let made = table.and_then(|table| table.hypertable());
-    let columns = made.into_iter().flat_map(|made| &made.dimensions);
-    let stored =
-        |name: &str| table.map_or(name, |table| table.columns.stored_name(name)).to_owned();
-    let mut columns = columns.map(|dimension| stored(&dimension.column));
-    let time = columns.next();
-    ChunkSpec {
-        chunk: chunk.id.0,
-        table: chunk.table.0,
-        time_column: time.unwrap_or_default(),
-        order_columns: columns.collect(),
-        origin: ChunkOrigin::of(chunk).to_bytes().into(),
-    }
 }
 
 fn held(chunk: ChunkId, csn: u64, chain: &[u8]) -> Result<Held, RpcError> {

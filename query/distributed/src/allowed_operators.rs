@@ -16,7 +16,7 @@ use datafusion::physical_plan::{
 };
 use hypertide_proto::error::{Code, RpcError};
 
-use super::{AnswerExec, ChunkScanExec};
+use super::{AnswerExec, AsofJoinExec, ChunkScanExec};
 
 /// Refuses a received plan if it has an operator that push-down never sends.
 pub fn check_operators(plan: &dyn ExecutionPlan) -> Result<(), RpcError> {
@@ -33,6 +33,7 @@ fn is_sent(node: &dyn ExecutionPlan) -> bool {
         || node.is::<FilterExec>()
         || node.is::<ProjectionExec>()
         || node.is::<AggregateExec>()
+        || node.is::<AsofJoinExec>()
         || node.is::<HashJoinExec>()
         || node.is::<BoundedWindowAggExec>()
         || node.is::<WindowAggExec>()

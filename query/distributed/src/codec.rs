@@ -18,10 +18,10 @@ use hypertide_proto::error::{Code, RpcError};
 use hypertide_sql::functions::{check_zone_rules, decode_function, encode_function};
 use serde::{Deserialize, Serialize};
 
-use super::{AnswerExec, ChunkScanExec, ScanSpec, State};
+use super::{AnswerExec, AsofCondition, AsofJoinExec, ChunkScanExec, ScanSpec, State};
 
 /// Version of the encoding: DataFusion's major version times 100, plus a counter for Hypertide's operators and functions.
-pub const PLAN_VERSION: u32 = 56_14;
+pub const PLAN_VERSION: u32 = 56_15;
 /// Partitions of a received scan before it is bound. More than one, so that no operator above it assumes that a
 /// single partition holds all rows.
 const UNBOUND_PARTITIONS: usize = 2;
@@ -31,9 +31,10 @@ const UNBOUND_PARTITIONS: usize = 2;
 enum Node {
     Scan(Box<ScanSpec>),
     Answer(Vec<State>),
+    AsofJoin(AsofCondition),
 }
 
-/// Encodes and decodes [`ChunkScanExec`] and [`AnswerExec`].
+/// Encodes and decodes Hypertide's operators.
 #[derive(Debug)]
 pub struct FragmentCodec;
 
@@ -54,6 +55,9 @@ impl PhysicalExtensionCodec for FragmentCodec {
             (Node::Answer(states), [input]) if states.len() == input.schema().fields().len() => {
                 Ok(Arc::new(AnswerExec::new(Arc::clone(input), states)))
             }
+            (Node::AsofJoin(condition), [left, right]) => {
+                AsofJoinExec::over([left, right].map(Arc::clone), condition)
+            }
             _ => internal_err!("a node of the fragment has the wrong inputs"),
         }
     }
@@ -68,6 +72,8 @@ impl PhysicalExtensionCodec for FragmentCodec {
             Node::Scan(Box::new(scan.spec().clone()))
         } else if let Some(answer) = node.downcast_ref::<AnswerExec>() {
             Node::Answer(answer.states().to_vec())
+        } else if let Some(join) = node.downcast_ref::<AsofJoinExec>() {
+            Node::AsofJoin(join.condition.clone())
         } else {
             return not_impl_err!("{} cannot run on a data node", node.name());
         };

@@ -14,6 +14,7 @@
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
 mod allowed_operators;
+mod asof_join;
 mod codec;
 mod explain;
 mod failover;
@@ -28,6 +29,7 @@ pub mod route;
 mod run_aggregate;
 pub mod scalar;
 mod scan;
+mod series_index;
 pub mod snapshot;
 mod snapshot_lease;
 mod statement_context;
@@ -37,19 +39,21 @@ mod time_merge;
 mod yield_exec;
 
 pub use allowed_operators::check_operators;
+pub use asof_join::{AsofCondition, AsofDirection, AsofJoinExec};
 pub use codec::{FragmentCodec, PLAN_VERSION};
 pub use explain::{explain_lines, plan_lines};
 pub use failover::{LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, rpc_error};
 pub use own_rows::OwnRows;
 pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{RemoteFragmentExec, Spread};
-pub use run_aggregate::RunAggregateExec;
+pub use run_aggregate::{RunAggregateExec, takes_first_row};
 pub use scan::{
     AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, JoinKeysExec, KeyFilter,
     KeyMatch, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec, ScanTotals, ScannedChunk, State,
     TextCondition, TextsExec, TopBuckets, bind, count_rows, fixes_value, partition_scans,
     scanned_field,
 };
+pub use series_index::{SeriesIndex, as_integers, is_countable};
 pub use snapshot::Snapshot;
 pub use snapshot_lease::{SnapshotLease, SnapshotLeases};
 pub use statement_context::StatementContext;

@@ -129,14 +129,25 @@ impl RemoteFragmentExec {
         })
     }
 
-    /// Returns the chunk of a fragment that reads only a reference table, and gives the same rows on every node.
-    pub fn reference_chunk(&self) -> Option<&ScanChunk> {
-        let first = chunks_read(&self.fragments).next();
-        first.filter(|chunk| chunk.time.is_none() && is_repeatable(&self.inner))
+    /// Returns true if the fragment reads only reference tables.
+    pub fn is_reference(&self) -> bool {
+        chunks_read(&self.fragments).all(|chunk| chunk.time.is_none())
+    }
+
+    /// Returns true if the fragment gives the same rows on every replica.
+    pub fn is_repeatable(&self) -> bool {
+        is_repeatable(&self.inner)
+    }
+
+    /// Like [`Self::with_reference`], for all tables of a fragment that reads only reference tables.
+    pub fn with_references_of(&self, other: &Self) -> Option<Self> {
+        chunks_read(&other.fragments)
+            .chain(&other.references)
+            .try_fold(self.clone(), |both, chunk| both.with_reference(chunk))
     }
 
     /// Returns a fragment whose nodes also read a reference table; `None` if one of them has no replica of it in sync.
-    pub fn with_reference(&self, reference: &ScanChunk) -> Option<Self> {
+    fn with_reference(&self, reference: &ScanChunk) -> Option<Self> {
         let mut both = self.clone();
         both.references.push(reference.clone());
         for chunk in both.fragments.iter_mut().flat_map(|fragment| &mut fragment.chunks) {
@@ -183,7 +194,7 @@ impl RemoteFragmentExec {
     }
 
     /// Returns the scans of the fragment's plan.
-    pub(super) fn scans(&self) -> Vec<&ChunkScanExec> {
+    pub fn scans(&self) -> Vec<&ChunkScanExec> {
         let mut scans = Vec::new();
         let mut open = vec![&self.inner];
         while let Some(node) = open.pop() {

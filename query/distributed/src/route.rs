@@ -19,7 +19,7 @@ pub struct ScanChunk {
     /// Chunk id.
     pub id: ChunkId,
     /// Time slice; `None` for a reference table.
-    pub(crate) time: Option<TimeRange>,
+    pub time: Option<TimeRange>,
     /// Slice of the first hash dimension; `None` without such a dimension.
     pub(crate) bucket: Option<TimeRange>,
     /// Nodes that hold an in-sync replica.

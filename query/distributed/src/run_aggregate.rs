@@ -8,8 +8,8 @@ use std::{fmt, iter, ops::Range, sync::Arc};
 use datafusion::{
     arrow::{
         array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, UInt64Array},
-        compute::{partition, take_arrays},
-        datatypes::DataType,
+        compute::{partition, take_arrays, take_record_batch},
+        datatypes::{DataType, Decimal64Type, Field, Int64Type, Schema},
     },
     common::tree_node::TreeNodeRecursion,
     error::Result,
@@ -33,7 +33,7 @@ use datafusion::{
     },
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use hypertide_sql::functions::long_runs;
+use hypertide_sql::functions::{long_runs, short_operand};
 
 /// Least average length of the runs of a batch. With shorter ones, copying their keys costs more than it saves.
 const RUN_ROWS_MIN: usize = 4;
@@ -65,7 +65,13 @@ impl RunAggregateExec {
             && !keys.has_grouping_set()
             && key_types.all(|field| is_flat(field.data_type()))
             && aggregate.aggr_expr().iter().all(is_plain)
-            && aggregate.filter_expr().iter().all(Option::is_none);
+            && iter::zip(aggregate.aggr_expr(), aggregate.filter_expr()).all(
+                |(function, filter)| {
+                    // A computed argument could fail for a row that the filter excludes.
+                    filter.is_none()
+                        || function.expressions().iter().all(|own| own.children().is_empty())
+                },
+            );
         fits.then(|| Self { aggregate: aggregate.clone(), metrics: ExecutionPlanMetricsSet::new() })
     }
 
@@ -210,37 +216,77 @@ impl Groups {
             return Ok(());
         }
         self.rows += batch.num_rows();
-        let keys = evaluate(&aggregate.group_expr().input_exprs(), batch)?;
-        let (groups, runs) = self.look_up(&keys, batch.num_rows())?;
+        let keys = aggregate.group_expr().input_exprs();
+        let (RowGroups { of_rows, runs }, firsts) = if keys
+            .iter()
+            .any(|key| short_operand(key).is_some())
+        {
+            self.look_up_distinct(&keys, batch).map(|(groups, firsts)| (groups, Some(firsts)))?
+        } else {
+            (RowGroups::find(self.keys.as_mut(), &evaluate(&keys, batch)?, batch.num_rows())?, None)
+        };
         let count = self.keys.len();
-        for (function, states) in iter::zip(aggregate.aggr_expr(), &mut self.states) {
+        for ((function, filter), states) in
+            iter::zip(aggregate.aggr_expr(), aggregate.filter_expr()).zip(&mut self.states)
+        {
+            let filter = filter
+                .as_ref()
+                .map(|own| own.evaluate(batch)?.into_array(batch.num_rows()))
+                .transpose()?;
+            if let Some((rows, groups)) =
+                firsts.as_ref().filter(|_| filter.is_none() && takes_first_row(function))
+            {
+                states.update_batch(
+                    &evaluate(&function.expressions(), rows)?,
+                    groups,
+                    None,
+                    count,
+                )?;
+                continue;
+            }
             let arguments = evaluate(&function.expressions(), batch)?;
+            let filter = filter
+                .as_ref()
+                .map(|own| own.as_boolean())
+                .filter(|own| own.true_count() < own.len());
             let counts_every_row = function.fun().inner().is::<Count>()
+                && filter.is_none()
                 && arguments.iter().all(|argument| argument.logical_null_count() == 0);
             match runs.as_ref().filter(|_| counts_every_row) {
                 Some(runs) => states.merge_batch(&runs.lengths, &runs.groups, count)?,
-                None => states.update_batch(&arguments, &groups, None, count)?,
+                None => states.update_batch(&arguments, &of_rows, filter, count)?,
             }
         }
         Ok(())
     }
 
-    /// Returns the group of each row, and the runs unless they are too short. Adds the groups that are new.
-    fn look_up(&mut self, keys: &[ArrayRef], rows: usize) -> Result<(Vec<usize>, Option<Runs>)> {
-        let mut groups = Vec::new();
-        let Some(runs) = find_runs(keys, rows / RUN_ROWS_MIN)? else {
-            self.keys.intern(keys, &mut groups)?;
-            return Ok((groups, None));
+    /// Groups a batch by the short forms of its numerics, and computes the real keys only for the first row of each of these groups.
+    /// Also returns those rows with their groups.
+    #[expect(clippy::indexing_slicing, reason = "groups are numbered below their count")]
+    fn look_up_distinct(
+        &mut self,
+        keys: &[Arc<dyn PhysicalExpr>],
+        batch: &RecordBatch,
+    ) -> Result<(RowGroups, (RecordBatch, Vec<usize>))> {
+        let short: Vec<_> =
+            keys.iter().map(|key| short_operand(key).unwrap_or_else(|| Arc::clone(key))).collect();
+        let as_integers = |own: ArrayRef| match own.as_primitive_opt::<Decimal64Type>() {
+            Some(scaled) => Arc::new(scaled.reinterpret_cast::<Int64Type>()),
+            None => own,
         };
-        let starts = UInt64Array::from_iter_values(runs.iter().map(|run| run.start as u64));
-        self.keys.intern(&take_arrays(keys, &starts, None)?, &mut groups)?;
-        let mut of_rows = Vec::with_capacity(rows);
-        for (run, group) in iter::zip(&runs, &groups) {
-            of_rows.resize(run.end, *group);
-        }
-        let lengths = runs.iter().map(|run: &Range<usize>| run.len() as i64);
-        let lengths: ArrayRef = Arc::new(Int64Array::from_iter_values(lengths));
-        Ok((of_rows, Some(Runs { groups, lengths: [lengths] })))
+        let short: Vec<ArrayRef> = evaluate(&short, batch)?.into_iter().map(as_integers).collect();
+        let fields: Vec<_> =
+            short.iter().map(|own| Field::new("", own.data_type().clone(), true)).collect();
+        let mut distinct = new_group_values(Arc::new(Schema::new(fields)), &GroupClustering::None)?;
+        let mut found = RowGroups::find(distinct.as_mut(), &short, batch.num_rows())?;
+        let mut firsts = vec![0; distinct.len()];
+        found.of_rows.iter().enumerate().rev().for_each(|(row, group)| firsts[*group] = row as u64);
+        let firsts = take_record_batch(batch, &UInt64Array::from(firsts))?;
+        let mut groups = Vec::new();
+        self.keys.intern(&evaluate(keys, &firsts)?, &mut groups)?;
+        let of_runs = found.runs.iter_mut().flat_map(|runs| &mut runs.groups);
+        found.of_rows.iter_mut().chain(of_runs).for_each(|group| *group = groups[*group]);
+        Ok((found, (firsts, groups)))
     }
 
     /// Returns true if there are many groups, and more than four for every five rows.
@@ -259,6 +305,39 @@ impl Groups {
             columns.extend(states.state(EmitTo::All)?);
         }
         Ok(columns)
+    }
+}
+
+/// Returns true for the function that gives the value of a key that is compared in another form.
+pub fn takes_first_row(function: &AggregateFunctionExpr) -> bool {
+    function.fun().name() == "first_value"
+        && function.order_bys().is_empty()
+        && !function.ignore_nulls()
+}
+
+/// The group of each row of a batch, and the runs unless they are too short.
+struct RowGroups {
+    of_rows: Vec<usize>,
+    runs: Option<Runs>,
+}
+
+impl RowGroups {
+    /// Looks up keys, and adds those that are new.
+    fn find(known: &mut dyn GroupValues, keys: &[ArrayRef], rows: usize) -> Result<Self> {
+        let mut groups = Vec::new();
+        let Some(runs) = find_runs(keys, rows / RUN_ROWS_MIN)? else {
+            known.intern(keys, &mut groups)?;
+            return Ok(Self { of_rows: groups, runs: None });
+        };
+        let starts = UInt64Array::from_iter_values(runs.iter().map(|run| run.start as u64));
+        known.intern(&take_arrays(keys, &starts, None)?, &mut groups)?;
+        let mut of_rows = Vec::with_capacity(rows);
+        for (run, group) in iter::zip(&runs, &groups) {
+            of_rows.resize(run.end, *group);
+        }
+        let lengths = runs.iter().map(|run: &Range<usize>| run.len() as i64);
+        let lengths: ArrayRef = Arc::new(Int64Array::from_iter_values(lengths));
+        Ok(Self { of_rows, runs: Some(Runs { groups, lengths: [lengths] }) })
     }
 }
 
@@ -293,7 +372,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use datafusion::{
-        arrow::datatypes::Int64Type,
         datasource::memory::MemorySourceConfig,
         execution::runtime_env::RuntimeEnvBuilder,
         functions_aggregate::{count::count_udaf, min_max::max_udaf},

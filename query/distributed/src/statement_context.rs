@@ -50,6 +50,8 @@ pub struct StatementContext {
     pub summaries: bool,
     /// True if scans of ordinary tables may use their indexes.
     pub uses_indexes: bool,
+    /// True if the planner may sample tables and order joins by their rows.
+    pub uses_statistics: bool,
     /// The ways in which scans may skip blocks.
     pub shortcuts: ScanShortcuts,
     /// True if the statement uses the plan cache.

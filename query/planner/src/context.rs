@@ -49,10 +49,14 @@ use hypertide_sql::{
 };
 
 use super::{
+    asof_join::{AsofPlanner, with_own_asof_joins},
     cagg::{cagg_table::CaggTable, plan_capture::PlanCapture},
     gap_fill::GapFillPlanner,
     plan_cache::{JoinCache, PlanCache},
-    rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
+    rules::{
+        JoinSpilling, PhysicalRule, all_rules, compute_moving_sums, own_rules, prepare_expressions,
+        search_ranges, spill_joins,
+    },
 };
 
 /// Folder in the directory of a node for rows that do not fit into the memory of queries.
@@ -143,7 +147,10 @@ impl QueryContext {
     /// Returns the plans of earlier joins; `None` unless the session plans them in the usual way.
     pub(super) fn join_cache(&self) -> Option<&JoinCache> {
         let hashes = self.config().options().optimizer.prefer_hash_join;
-        let is_usual = hashes && self.statement.caches_plans && self.statement.pushdown;
+        let is_usual = hashes
+            && self.statement.caches_plans
+            && self.statement.pushdown
+            && self.statement.uses_statistics;
         is_usual.then_some(&self.setup.join_cache)
     }
 
@@ -169,6 +176,15 @@ impl QueryContext {
         plan.apply(|node| {
             node.check_invariants(InvariantLevel::Executable).map(|()| TreeNodeRecursion::Continue)
         })?;
+        self.prepare_to_run(plan)
+    }
+
+    fn prepare_to_run(&self, mut plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+        if self.setup.join_spilling == JoinSpilling::WhenFull
+            && self.config().options().optimizer.join_reordering
+        {
+            plan = compute_moving_sums(search_ranges(&plan)?)?;
+        }
         spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }
 
@@ -200,6 +216,23 @@ impl QueryContext {
     pub fn without_statistics(&self) -> Self {
         let statistics = Arc::new(NodeStatistics::new(Arc::clone(&self.statement().catalog)));
         Self::new(&self.setup, StatementContext { statistics, ..self.statement().clone() })
+    }
+
+    /// Returns the context for scans of the newest committed rows that may outlast the statement, and that no view shows.
+    pub(crate) fn for_background(&self, deadline: Instant) -> Self {
+        let own = self.statement();
+        let statement = StatementContext {
+            snapshot: Snapshot::newest_of(own.catalog.image()),
+            attempt: Arc::default(),
+            plans: Arc::new(own.plans.new_empty()),
+            block_reads: None,
+            recorder: None,
+            pushdown: true,
+            summaries: true,
+            deadline,
+            ..own.clone()
+        };
+        Self::new(&self.setup, statement).without_statistics()
     }
 
     /// Returns the context of one run of a query's plan.
@@ -295,10 +328,14 @@ impl Session for QueryContext {
         if only_projects(plan) && !CaggTable::is_scanned_by(plan) {
             context.rules = Arc::clone(&self.setup.own_rules);
         }
-        let planner =
-            DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(GapFillPlanner)]);
-        let plan = planner.create_physical_plan(plan, &context).await?;
-        spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
+            Arc::new(GapFillPlanner),
+            Arc::new(AsofPlanner),
+        ]);
+        let own = with_own_asof_joins(plan)?;
+        self.prepare_to_run(
+            planner.create_physical_plan(own.as_ref().unwrap_or(plan), &context).await?,
+        )
     }
 
     fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {

@@ -4,6 +4,7 @@
 
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
+mod asof_join;
 pub mod cagg;
 pub mod catalog_function;
 pub mod chosen_chunks;
@@ -23,5 +24,6 @@ pub mod row_program;
 pub mod rules;
 pub mod stored_table;
 pub mod table_lookup;
+pub mod table_sampling;
 
 pub use data_node::FragmentService;

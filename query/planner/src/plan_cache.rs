@@ -35,6 +35,7 @@ use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, expression_test::fill_slots},
+    table_sampling::refresh_profiles,
 };
 
 /// Greatest number of plans for one shape.
@@ -48,6 +49,7 @@ pub(super) async fn physical_plan(
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let Some((shape, rows)) = ScanShape::split(plan, ctx.statement())? else {
+        refresh_profiles(plan, 2, ctx).await?;
         return match join_plans::plan_joins(plan, ctx).await? {
             Some(planned) => Ok(planned),
             None => ctx.create_physical_plan(&ctx.optimize(plan)?).await,

@@ -33,6 +33,7 @@ use super::{
     query_task,
     retry_stream::retry_before_rows,
     rules::pass_single_rows,
+    table_sampling::refresh_profiles,
 };
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
@@ -139,6 +140,11 @@ impl QueryPlan {
     /// Returns the columns of the result. Their metadata holds their PostgreSQL types.
     pub fn columns(&self) -> SchemaRef {
         result_columns(&self.query, &self.lowered.plan)
+    }
+
+    /// Starts the samples that the estimates of this query need, even if its plan does not depend on them.
+    pub async fn refresh_profiles(&self, ctx: &QueryContext) -> Result<(), Error> {
+        Ok(refresh_profiles(&self.lowered.plan, 1, ctx).await?)
     }
 
     /// Returns the plan by which the query runs.

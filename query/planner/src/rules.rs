@@ -14,13 +14,17 @@ mod group_by_dictionary;
 mod group_by_runs;
 mod guarded_projections;
 mod join_keys;
+mod join_order;
+mod join_parts;
 mod lazy_coalesce;
 mod merge_by_time;
+mod moving_sums;
 mod nan_comparison;
 mod partial_merge;
 mod prepare_expressions;
 mod push_down;
 mod remote_scan;
+mod row_estimator;
 mod short_circuit;
 mod single_rows;
 mod source_order;
@@ -42,9 +46,11 @@ use datafusion::{
     },
 };
 pub(crate) use group_by_dictionary::group_by_ids;
-pub(crate) use group_by_runs::group_by_runs;
+pub(crate) use group_by_runs::{group_by_runs, inline_numeric_keys};
 use hypertide_sql::interrupt::check_interrupt;
 pub(crate) use join_keys::filter_by_join_keys;
+pub use join_parts::JoinParts;
+pub(crate) use moving_sums::compute_moving_sums;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{
@@ -53,11 +59,12 @@ pub(crate) use push_down::{
     scan_hints::gives_order,
     text_filters::filter_texts_in_scans,
 };
+pub(crate) use row_estimator::scan_estimate::estimate_scan;
+pub use row_estimator::{PlanEstimate, RowEstimator};
 pub use single_rows::copy_row;
 pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;
-pub use spilling_join::find_hash_join;
-pub(crate) use spilling_join::{JoinSpilling, spill_joins};
+pub(crate) use spilling_join::{JoinSpilling, search_ranges, spill_joins};
 pub(crate) use yield_in_joins::yield_in_joins;
 
 /// A rule of the physical optimizer.
@@ -65,10 +72,14 @@ pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 /// Returns DataFusion's physical rules, followed by [`own_rules`].
 pub(crate) fn all_rules() -> Vec<PhysicalRule> {
-    let guarded: PhysicalRule = Arc::new(guarded_projections::GuardedProjections::default());
+    let replacements: [PhysicalRule; 2] = [
+        Arc::new(guarded_projections::GuardedProjections::default()),
+        Arc::new(join_order::JoinOrder::default()),
+    ];
     let rules = PhysicalOptimizer::new().rules.into_iter();
-    let rules =
-        rules.map(|rule| if rule.name() == guarded.name() { Arc::clone(&guarded) } else { rule });
+    let rules = rules.map(|rule| {
+        replacements.iter().find(|own| own.name() == rule.name()).map_or(rule, Arc::clone)
+    });
     rules.map(|rule| Arc::new(InterruptibleRule(rule)) as PhysicalRule).chain(own_rules()).collect()
 }
 
@@ -82,6 +93,8 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         // Every later step enlarges a fragment.
         PlanRewrite("scan_remotely", remote_scan::scan_remotely),
         PlanRewrite("push_down", push_down::push_down),
+        // Filters have moved into the scans.
+        PlanRewrite("read_last_rows", push_down::last_rows::read_last_rows),
         // For the joins that stay on the access node.
         PlanRewrite("filter_by_join_keys", filter_by_join_keys),
         // After the rules that look for operators.

@@ -119,6 +119,12 @@ impl StoredTable {
             names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
             excluded: total - chunks.len(),
             rows: found.fold(rows, u64::min),
+            uses_statistics: statement.uses_statistics,
+            profile: statement
+                .statistics
+                .profiles
+                .get(self.table.id)
+                .filter(|_| statement.uses_statistics),
             pushdown: statement.pushdown,
             summaries: statement.summaries,
         };

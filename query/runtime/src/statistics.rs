@@ -5,6 +5,7 @@
 
 pub mod column_samples;
 pub mod row_counts;
+pub mod table_profiles;
 pub mod temp_files;
 
 use std::{
@@ -20,6 +21,7 @@ use hypertide_meta::{CatalogWriter, catalog::DatabaseId};
 use hypertide_proto::ids::TableId;
 use row_counts::RowCounts;
 use serde::{Deserialize, Serialize};
+use table_profiles::TableProfiles;
 
 /// Least number of entries at which those of dropped objects are removed.
 const SWEPT_ENTRIES_MIN: usize = 1024;
@@ -30,6 +32,7 @@ pub struct NodeStatistics {
     pub started_at: DateTime<Utc>,
     pub row_counts: RowCounts,
     pub samples: TableSamples,
+    pub profiles: TableProfiles,
     catalog: Arc<dyn CatalogWriter>,
     counters: Mutex<StatisticsReport>,
 }
@@ -122,6 +125,7 @@ impl NodeStatistics {
             started_at: Utc::now(),
             row_counts: RowCounts::default(),
             samples: TableSamples::default(),
+            profiles: TableProfiles::default(),
             catalog,
             counters: Mutex::default(),
         }

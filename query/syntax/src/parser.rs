@@ -38,5 +38,5 @@ pub use statement::{
     properties::{CheckedAt, StatementEffect, StatementProperties},
     row_change::{RowChange, change_in, changed_table, first_change},
 };
-pub use syntax::{backslash_literals::mark_escapes, lex, parser};
+pub use syntax::{ASOF_MARK, backslash_literals::mark_escapes, lex, parser};
 pub use tokens::byte_position;

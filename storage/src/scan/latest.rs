@@ -8,13 +8,13 @@ use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
     fmt,
     ops::Range,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use arrow::{
-    array::{Array, ArrayRef, BooleanBufferBuilder, RecordBatch},
+    array::{Array, ArrayRef, BinaryArray, BooleanBufferBuilder, RecordBatch},
     buffer::BooleanBuffer,
-    row::{RowConverter, Rows, SortField},
+    row::{RowConverter, SortField},
 };
 use hypertide_proto::predicate::Value;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ const COMPARED_KEYS_MAX: usize = 1 << 14;
 pub struct Latest {
     /// Rows with equal values in these columns have the same key. If empty, all rows have the same key.
     pub keys: Vec<String>,
-    /// Order among the rows of a key. All rows that tie for the first place are useful; without an order, any one row
+    /// Order among the rows of a key. All rows that tie for the first places are useful; without an order, any one row
     /// is.
     pub by: Option<LatestBy>,
 }
@@ -46,6 +46,15 @@ pub struct LatestBy {
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,
+    /// Number of places that are useful, at least 1.
+    pub rows: usize,
+}
+
+impl LatestBy {
+    /// Returns a number that is greater for a better value.
+    fn score(&self, value: i128) -> i128 {
+        if self.descending { value } else { !value }
+    }
 }
 
 impl fmt::Display for Latest {
@@ -53,67 +62,60 @@ impl fmt::Display for Latest {
         let keys = self.keys.join(", ");
         match &self.by {
             None => write!(f, "any of each ({keys})"),
-            Some(LatestBy { column, descending: true }) => {
-                write!(f, "last of each ({keys}) by {column}")
-            }
-            Some(LatestBy { column, descending: false }) => {
-                write!(f, "first of each ({keys}) by {column}")
+            Some(LatestBy { column, descending, rows }) => {
+                let count = if *rows > 1 { format!(" {rows}") } else { String::new() };
+                write!(
+                    f,
+                    "{}{count} of each ({keys}) by {column}",
+                    if *descending { "last" } else { "first" }
+                )
             }
         }
     }
 }
 
-/// The best value found so far for each key, shared by several scans.
+/// The best values found so far for each key, shared by several scans.
 #[derive(Debug, Default)]
-pub struct Seen(Mutex<HashMap<Vec<u8>, i128>>);
+pub struct Seen(Mutex<BestScores>);
+
+/// The [scores](LatestBy::score) of each key, the greatest first.
+#[derive(Debug, Default)]
+struct BestScores(HashMap<Box<[u8]>, Vec<i128>, foldhash::fast::RandomState>);
 
 impl Seen {
-    /// Records a value for a key and returns the best one so far.
-    fn offer(&self, key: &[u8], value: i128, descending: bool) -> i128 {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match seen.get_mut(key) {
-            Some(best) => {
-                *best = if descending { value.max(*best) } else { value.min(*best) };
-                *best
-            }
-            None => {
-                seen.insert(key.to_vec(), value);
-                value
-            }
-        }
+    fn lock(&self) -> MutexGuard<'_, BestScores> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BestScores {
+    /// Returns the score that a useful row of a key has at least.
+    fn threshold(&self, key: &[u8], by: &LatestBy) -> i128 {
+        self.0.get(key).map_or(i128::MIN, |best| threshold_of(best, by))
     }
 
-    /// Returns false if there are so many keys that comparing rows one by one would take too long.
-    fn has_room(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len() < COMPARED_KEYS_MAX
-    }
-
-    /// Records a key and returns true if it is new.
-    fn first(&self, key: &[u8]) -> bool {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.insert(key.to_vec(), 0).is_none()
-    }
-
-    /// Returns true if a row of this key may be useful, given the best value `bound` that it can have.
-    fn may_win(&self, key: &[u8], by: Option<&LatestBy>, bound: Option<i128>) -> bool {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match (seen.get(key), by, bound) {
-            (None, ..) => true,
-            (Some(_), None, _) => false,
-            (Some(_), Some(_), None) => true,
-            (Some(best), Some(by), Some(bound)) => {
-                if by.descending {
-                    bound >= *best
-                } else {
-                    bound <= *best
-                }
+    /// Records the scores of some rows of a key, each row only once, and returns the new threshold.
+    fn offer(&mut self, key: &[u8], scores: impl IntoIterator<Item = i128>, by: &LatestBy) -> i128 {
+        let best = match self.0.get_mut(key) {
+            Some(best) => best,
+            None => self.0.entry(key.into()).or_insert_with(|| Vec::with_capacity(1)),
+        };
+        for score in scores {
+            if score > threshold_of(best, by) {
+                best.truncate(by.rows.saturating_sub(1));
+                best.insert(best.partition_point(|own| *own >= score), score);
             }
         }
+        threshold_of(best, by)
     }
+}
+
+fn threshold_of(best: &[i128], by: &LatestBy) -> i128 {
+    best.last().filter(|_| best.len() >= by.rows).map_or(i128::MIN, |last| *last)
 }
 
 /// Keys encoded as bytes, equal if and only if the keys are equal.
-type KeyBytes = Arc<Vec<Vec<u8>>>;
+type KeyBytes = Arc<BinaryArray>;
 
 /// The state of one scan that looks for the best rows.
 #[derive(Debug)]
@@ -151,7 +153,7 @@ impl Scan {
     #[must_use]
     pub fn latest(mut self, latest: Latest, seen: Arc<Seen>) -> Self {
         self = match &latest.by {
-            Some(LatestBy { column, descending }) => self.ordered(column, *descending),
+            Some(LatestBy { column, descending, .. }) => self.ordered(column, *descending),
             None => self.listed(),
         };
         self.finder = Some(Finder { latest, seen, runs: BTreeMap::new() });
@@ -171,8 +173,12 @@ impl Finder {
         let by = self.latest.by.as_ref();
         let bound = by.and_then(|by| bound(segment, block, by));
         let rows = segment.block_rows(block);
-        let may_win = |(_, run): &(Range<usize>, usize)| {
-            keys.get(*run).is_none_or(|key| self.seen.may_win(key, by, bound))
+        let seen = self.seen.lock();
+        let may_win = |(_, run): &(Range<usize>, usize)| match by {
+            Some(by) => {
+                bound.is_none_or(|bound| by.score(bound) >= seen.threshold(keys.value(*run), by))
+            }
+            None => !seen.0.contains_key(keys.value(*run)),
         };
         let runs: Vec<_> = runs_within(segment, &rows, keys.len()).filter(may_win).collect();
         if runs.is_empty() {
@@ -183,26 +189,27 @@ impl Finder {
 
     /// Selects the useful rows of a batch; `None` keeps all.
     pub(super) fn useful(&self, rows: &RecordBatch) -> Result<Option<BooleanBuffer>, Error> {
-        let Some(by) = self.latest.by.as_ref().filter(|_| self.seen.has_room()) else {
+        let Some(by) =
+            self.latest.by.as_ref().filter(|_| self.seen.lock().0.len() < COMPARED_KEYS_MAX)
+        else {
             return Ok(None);
         };
         let values = NumberColumn::of(requested(rows, &by.column)?);
         let columns = self.latest.keys.iter().map(|name| requested(rows, name).cloned());
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let keys = (!columns.is_empty()).then(|| encoded_keys(&columns)).transpose()?;
-        let key_of = |row: usize| keys.as_ref().map_or(&[][..], |keys| keys.row(row).data());
-        let mut best: HashMap<&[u8], i128> = HashMap::new();
-        for row in 0..rows.num_rows() {
-            let Some(value) = values.get(row) else { continue };
-            let known = best.entry(key_of(row)).or_insert(value);
-            *known = if by.descending { value.max(*known) } else { value.min(*known) };
+        let key_of = |row: usize| keys.as_ref().map_or(&[][..], |keys| keys.value(row));
+        let mut seen = self.seen.lock();
+        let scores = (0..rows.num_rows()).filter_map(|row| Some((row, by.score(values.get(row)?))));
+        let leading: Vec<_> = scores
+            .filter(|(row, score)| *score >= seen.offer(key_of(*row), [*score], by))
+            .collect();
+        let mut kept = BooleanBufferBuilder::new(rows.num_rows());
+        kept.append_n(rows.num_rows(), false);
+        for (row, score) in leading {
+            kept.set_bit(row, score >= seen.threshold(key_of(row), by));
         }
-        best.retain(|key, value| self.seen.offer(key, *value, by.descending) == *value);
-        let wins = |row| best.get(key_of(row)).is_some_and(|best| values.get(row) == Some(*best));
-        Ok(Some(match best.is_empty() {
-            true => BooleanBuffer::new_unset(rows.num_rows()),
-            false => BooleanBuffer::collect_bool(rows.num_rows(), wins),
-        }))
+        Ok(Some(kept.finish()))
     }
 }
 
@@ -217,25 +224,28 @@ impl RowChoice for Runs {
         let order = self.by.as_ref().zip(values.map(|values| NumberColumn::of(values)));
         let left = order.as_ref().map_or_else(|| left.clone(), |(_, values)| values.present(left));
         for (range, run) in &self.runs {
-            let Some(key) = self.keys.get(*run) else { continue };
+            let key = self.keys.value(*run);
             let of_run = left.slice(range.start, range.len());
             // Slices of adjacent rows let the loops below run without a test for each row.
             let rows =
                 || of_run.set_slices().flat_map(|(from, to)| range.start + from..range.start + to);
             let Some((by, values)) = &order else {
                 if let Some(first) = rows().next()
-                    && self.seen.first(key)
+                    && self.seen.lock().0.insert(key.into(), Vec::new()).is_none()
                 {
                     kept.set_bit(first, true);
                 }
                 continue;
             };
-            let numbers = rows().map(|row| values.value(row));
-            let best = if by.descending { numbers.max() } else { numbers.min() };
-            let Some(best) = best else { continue };
-            if self.seen.offer(key, best, by.descending) == best {
+            let score = |row| by.score(values.value(row));
+            let Some(best) = rows().map(score).max() else { continue };
+            let threshold = match by.rows {
+                1 => self.seen.lock().offer(key, [best], by),
+                _ => self.seen.lock().offer(key, rows().map(score), by),
+            };
+            if best >= threshold {
                 rows()
-                    .filter(|row| values.value(*row) == best)
+                    .filter(|row| score(*row) >= threshold)
                     .for_each(|row| kept.set_bit(row, true));
             }
         }
@@ -280,18 +290,19 @@ fn runs_within(
 /// Returns the keys of a segment's runs; `None` if its index does not cover all these columns.
 fn run_keys(segment: &Segment, names: &[String]) -> Result<Option<KeyBytes>, Error> {
     if names.is_empty() {
-        return Ok(Some(Arc::new(vec![Vec::new()])));
+        return Ok(Some(Arc::new(BinaryArray::from_iter_values([b""]))));
     }
     let columns: Option<Vec<ArrayRef>> = names.iter().map(|name| segment.run_keys(name)).collect();
     let Some(columns) = columns else { return Ok(None) };
-    let keys = encoded_keys(&columns)?;
-    Ok(Some(Arc::new(keys.iter().map(|key| key.as_ref().to_vec()).collect())))
+    Ok(Some(Arc::new(encoded_keys(&columns)?)))
 }
 
 /// Encodes keys as bytes, which are the same for plain values and for those of dictionaries.
-fn encoded_keys(columns: &[ArrayRef]) -> Result<Rows, Error> {
+fn encoded_keys(columns: &[ArrayRef]) -> Result<BinaryArray, Error> {
     let fields = columns.iter().map(|column| SortField::new(column.data_type().clone()));
-    let convert = |fields: Vec<SortField>| RowConverter::new(fields)?.convert_columns(columns);
+    let convert = |fields: Vec<SortField>| {
+        RowConverter::new(fields)?.convert_columns(columns)?.try_into_binary()
+    };
     convert(fields.collect())
         .map_err(|error| Error::Invalid(format!("cannot compare keys: {error}")))
 }

@@ -84,13 +84,13 @@ pub(super) fn flush_chunk(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
     let plan = inner.replicas().plan_flush(chunk);
     let Some(plan) = plan.filter(|plan| !plan.has_spilled()) else { return Ok(()) };
     inner.check_free(FLUSH_RESERVE_BYTES)?;
-    let flushed = contain(|| write_plan(inner, chunk, plan));
+    let flushed = contain(|| write_plan(inner, plan));
     let flushed = flushed.unwrap_or_else(|what| Err(Error::Damaged { chunk, what }));
     flushed.inspect_err(|error| inner.note_failure(error))
 }
 
 /// Does the work of [`flush_chunk`]. The caller holds the write lock.
-pub(super) fn write_plan(inner: &Inner, chunk: ChunkId, plan: FlushPlan) -> Result<(), Error> {
+pub(super) fn write_plan(inner: &Inner, plan: FlushPlan) -> Result<(), Error> {
     assert!(!plan.has_spilled(), "spilled rows need a sliced flush");
     let batches = plan.commits.iter().flat_map(|commit| {
         let batches = commit.parts.iter().flat_map(|part| &part.batches);
@@ -98,7 +98,7 @@ pub(super) fn write_plan(inner: &Inner, chunk: ChunkId, plan: FlushPlan) -> Resu
     });
     let sorted = runs(&plan.spec, batches)?;
     let file = file_for(inner, &plan.spec)?;
-    let added = encode_runs(&file, chunk, sorted)?;
+    let added = encode_runs(&file, &plan.spec, sorted)?;
     finish_plan(inner, &file, plan, added, Vec::new())
 }
 
@@ -161,15 +161,14 @@ pub(crate) fn save_manifest(
 /// Encodes sorted runs under the file's next segment numbers.
 pub(crate) fn encode_runs(
     file: &ChunkFile,
-    chunk: ChunkId,
+    spec: &ChunkSpec,
     runs: Vec<Sorted>,
 ) -> Result<Vec<EncodedSegment>, Error> {
-    let spec = file.header().spec;
     let mut encoded = Vec::new();
     let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
     for run in runs {
         let first = file.next_key(encoded.len());
-        encoded.extend(encode_run(chunk, first, run, how)?);
+        encoded.extend(encode_run(spec.chunk, first, run, how)?);
     }
     Ok(encoded)
 }

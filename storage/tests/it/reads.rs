@@ -338,7 +338,7 @@ impl Model {
         let (descending, keyed) = (self.below(2) == 0, self.below(3) > 0);
         let Some((scan, all, predicate)) = self.scan(store, false) else { return };
         let keys = if keyed { vec!["device".to_owned()] } else { Vec::new() };
-        let by = Some(LatestBy { column: "time".into(), descending });
+        let by = Some(LatestBy { column: "time".into(), descending, rows: 1 });
         let found = rest(scan.latest(Latest { keys, by }, Arc::new(Seen::default())));
         assert!(contains(&all, &sorted(found.clone())), "{predicate}: rows that are not there");
         let best = |rows: &[Shown]| -> BTreeMap<String, i64> {

@@ -299,7 +299,7 @@ async fn every_kind_of_scan_returns_only_the_rows_since_a_commit() {
         assert_eq!(answered + read_times(counting).0.len(), wanted.len());
         let top = Top { column: "time".into(), descending: false, rows: 1 };
         assert_eq!(read_times(scan().top(top)).0.first(), wanted.first());
-        let by = Some(LatestBy { column: "time".into(), descending: true });
+        let by = Some(LatestBy { column: "time".into(), descending: true, rows: 1 });
         let latest = scan().latest(Latest { keys: vec!["device".into()], by }, Arc::default());
         assert_eq!(read_times(latest).0.last(), wanted.last());
         assert_eq!(times(&store, &terms, snapshot, ScanShortcuts::default()).0, all);

@@ -112,7 +112,7 @@ async fn the_last_rows_of_each_device_come_out() {
     each(|store, request, all| {
         for descending in [true, false] {
             for keys in [vec!["device".to_owned()], vec![]] {
-                let by = Some(LatestBy { column: "time".into(), descending });
+                let by = Some(LatestBy { column: "time".into(), descending, rows: 1 });
                 let latest = Latest { keys: keys.clone(), by };
                 let scan = store.scan(request.clone()).unwrap();
                 let mut scan = scan.latest(latest, Arc::new(Seen::default()));

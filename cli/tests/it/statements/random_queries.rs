@@ -19,7 +19,7 @@ const QUERIES: u64 = 80;
 const SHOWN_LINES: usize = 4;
 const NO_SHORT_CUTS: &str = "SET hypertide.enable_pushdown = off; SET hypertide.enable_summaries = off; \
                              SET hypertide.enable_plan_cache = off; SET hypertide.enable_filter_cache = off; \
-                             SET hypertide.enable_bloom_filters = off";
+                             SET hypertide.enable_bloom_filters = off; SET hypertide.enable_statistics = off";
 
 #[tokio::test]
 async fn random_queries_get_the_answers_of_the_judge() {

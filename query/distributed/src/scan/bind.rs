@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use datafusion::{
     common::tree_node::{Transformed, TreeNode as _},
     error::Result,
+    physical_expr::PhysicalExprRef,
     physical_plan::{
         ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
-        sorts::sort::SortExec,
+        filter::FilterExec, sorts::sort::SortExec,
     },
 };
 use hypertide_proto::ids::{ChunkId, Csn};
@@ -56,6 +57,8 @@ pub(super) struct Above {
     pub(super) buckets: Option<Arc<BucketThreshold>>,
     /// Destination for answers from zone maps.
     pub(super) answers: Option<Arc<Answers>>,
+    /// Condition of a filter right above the scan.
+    pub(super) filter: Option<PhysicalExprRef>,
     /// Numbering of texts, for grouping by number.
     pub(super) ids: Option<Arc<TextIds>>,
 }
@@ -76,6 +79,7 @@ impl Binder<'_> {
             let bound = Bound::new(self.binding.clone(), above);
             return Ok(Arc::new(scan.bind(bound)));
         }
+        above.filter = node.downcast_ref::<FilterExec>().map(|own| Arc::clone(own.predicate()));
         if let Some(sort) = node.downcast_ref::<SortExec>() {
             // A sort without a limit needs every row, so it replaces an outer threshold by `None`.
             above.threshold = TopkThreshold::of(sort);

@@ -26,7 +26,7 @@ use datafusion::{
 };
 use futures::{TryStreamExt as _, future::join_all, stream};
 use hypertide_proto::{ids::NodeId, predicate::Predicate, schema};
-use hypertide_runtime::worker_pool::cores;
+use hypertide_runtime::{statistics::table_profiles::TableProfile, worker_pool::cores};
 
 use super::{
     KeyFilter, ScanIndex,
@@ -47,6 +47,9 @@ pub struct ScanPlan {
     pub excluded: usize,
     /// Number of rows in the chunks according to the catalog, or of those that an index is expected to find.
     pub rows: u64,
+    /// True if the planner may order joins by their rows.
+    pub uses_statistics: bool,
+    pub profile: Option<Arc<TableProfile>>,
     /// True if operators above the scan may run on the data nodes.
     pub pushdown: bool,
     /// True if the scan may answer from zone maps and skip rows that an operator above does not need.
@@ -106,7 +109,7 @@ impl ChunkScanExec {
 
     /// Creates the scan of a received plan.
     pub(crate) fn received(spec: ScanSpec, partitions: usize) -> Self {
-        Self::new(spec, Arc::default(), partitions)
+        Self::new(spec, Arc::new(ScanPlan { summaries: true, ..ScanPlan::default() }), partitions)
     }
 
     fn new(spec: ScanSpec, plan: Arc<ScanPlan>, partitions: usize) -> Self {
@@ -246,7 +249,7 @@ impl ExecutionPlan for ChunkScanExec {
         };
         let rows = MetricBuilder::new(&self.metrics).output_rows(partition);
         let what = (self.spec.in_store(), bound);
-        let reader = Reader::new(what, partition, (schema, rows), context.memory_pool());
+        let reader = Reader::new(what, partition, (schema, rows), context.memory_pool())?;
         let has_idle_cores = self.properties.partitioning.partition_count() < cores();
         Ok(scan_stream(reader, has_idle_cores))
     }

@@ -2,16 +2,21 @@
 //!
 //! The scan waits until the filter is complete. That delays nothing, since the join reads its build side first anyway.
 
-use std::{collections::HashSet, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use arrow::{
-    array::ArrayRef,
-    compute::{SortOptions, sort_limit},
+    array::{ArrayRef, RecordBatch},
+    compute::partition,
 };
 use datafusion::{
-    common::{ScalarValue, internal_err, tree_node::TreeNodeRecursion},
+    common::{
+        HashSet, ScalarValue, internal_err,
+        tree_node::{TreeNodeIterator as _, TreeNodeRecursion},
+    },
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
+    functions_aggregate::min_max::{MaxAccumulator, MinAccumulator},
+    logical_expr::Accumulator,
     physical_expr::PhysicalExpr,
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
@@ -25,7 +30,8 @@ use hypertide_proto::{
 };
 use tokio::sync::SetOnce;
 
-use crate::scalar::value_of;
+use super::series_ranges::{RangeCollector, SeriesRanges};
+use crate::{AsofDirection, is_countable, run_aggregate::evaluate, scalar::value_of};
 
 /// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
 const LISTED_KEYS_MAX: usize = 64;
@@ -46,15 +52,26 @@ pub struct KeyFilter {
     pub column: String,
     matching: KeyMatch,
     listed_max: usize,
-    tests: Arc<SetOnce<Vec<Test>>>,
+    /// For a filter by ranges, their columns.
+    blank: Option<SeriesRanges>,
+    outcome: Arc<SetOnce<FilterOutcome>>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct FilterOutcome {
+    tests: Vec<Test>,
+    ranges: Option<Arc<SeriesRanges>>,
+}
+
+/// Returns true if scans compare a column as joins do.
+fn compares_alike(column: &Column) -> bool {
+    column.column_type.is_stored_as_is() && !column.column_type.to_arrow().is_floating()
 }
 
 impl KeyFilter {
     /// Creates a filter; `None` for a column that scans do not compare as joins do.
     pub fn new(column: &Column, matching: KeyMatch, is_indexed: bool) -> Option<Self> {
-        let compares_alike =
-            column.column_type.is_stored_as_is() && !column.column_type.to_arrow().is_floating();
-        compares_alike.then(|| Self {
+        compares_alike(column).then(|| Self {
             column: column.name.clone(),
             matching,
             listed_max: match matching {
@@ -62,18 +79,45 @@ impl KeyFilter {
                 KeyMatch::Equal => LISTED_KEYS_MAX,
                 KeyMatch::AtLeast | KeyMatch::AtMost => 0,
             },
-            tests: Arc::default(),
+            blank: None,
+            outcome: Arc::default(),
         })
+    }
+
+    /// Creates a filter by the [ranges](SeriesRanges) of each key.
+    pub fn of_ranges(
+        keys: &[&Column],
+        time: &Column,
+        nearest: Option<AsofDirection>,
+    ) -> Option<Self> {
+        let stored = |column: &&Column| column.stored_name().to_owned();
+        let blank = SeriesRanges {
+            keys: keys.iter().map(stored).collect(),
+            time: stored(&time),
+            nearest,
+            series: Vec::new(),
+        };
+        let fits =
+            keys.iter().copied().all(compares_alike) && is_countable(&time.column_type.to_arrow());
+        fits.then_some(Self { blank: Some(blank), ..Self::new(time, KeyMatch::AtMost, false)? })
+    }
+
+    pub(super) fn selects_nearest(&self) -> bool {
+        self.blank.as_ref().is_some_and(|own| own.nearest.is_some())
+    }
+
+    pub(super) fn ranges(&self) -> Option<Arc<SeriesRanges>> {
+        self.outcome.get()?.ranges.clone()
     }
 
     /// Waits until the build side is read. If that fails or runs out of time, the join drops the scan that waits here.
     pub(crate) async fn complete(&self) {
-        self.tests.wait().await;
+        self.outcome.wait().await;
     }
 
     /// Returns the conditions; none before the filter is complete.
     pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
-        let tests = self.tests.get().into_iter().flatten();
+        let tests = self.outcome.get().into_iter().flat_map(|own| &own.tests);
         tests.map(|test| Term { column: self.column.clone(), test: test.clone() })
     }
 }
@@ -81,6 +125,8 @@ impl KeyFilter {
 impl fmt::Display for KeyFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let values = match self.matching {
+            _ if self.selects_nearest() => "nearest to the join's times",
+            _ if self.blank.is_some() => "within the join's ranges",
             KeyMatch::Equal => "among the join's keys",
             KeyMatch::AtLeast => "from the join's lower bound",
             KeyMatch::AtMost => "up to the join's upper bound",
@@ -93,24 +139,26 @@ impl fmt::Display for KeyFilter {
 #[derive(Debug)]
 pub struct JoinKeysExec {
     input: Arc<dyn ExecutionPlan>,
-    key: Arc<dyn PhysicalExpr>,
+    /// The key; for ranges the keys and both ends.
+    values: Vec<Arc<dyn PhysicalExpr>>,
     filter: KeyFilter,
 }
 
 impl JoinKeysExec {
-    /// Creates the operator that collects the values of `key` in the rows of `input`.
+    /// Creates the operator that collects these values of the rows of `input`.
     pub fn new(
         input: Arc<dyn ExecutionPlan>,
-        key: Arc<dyn PhysicalExpr>,
+        values: Vec<Arc<dyn PhysicalExpr>>,
         filter: KeyFilter,
     ) -> Self {
-        Self { input, key, filter }
+        Self { input, values, filter }
     }
 }
 
 impl DisplayAs for JoinKeysExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "JoinKeysExec: {}", self.key)
+        let values: Vec<_> = self.values.iter().map(ToString::to_string).collect();
+        write!(f, "JoinKeysExec: {}", values.join(", "))
     }
 }
 
@@ -135,11 +183,11 @@ impl ExecutionPlan for JoinKeysExec {
         &self,
         f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
     ) -> Result<TreeNodeRecursion> {
-        f(&self.key)
+        self.values.iter().apply_until_stop(f)
     }
 
     crate::rebuild_with_inputs!(|own, [input]| {
-        Arc::new(Self::new(input, Arc::clone(&own.key), own.filter.clone()))
+        Arc::new(Self::new(input, own.values.clone(), own.filter.clone()))
     });
 
     fn execute(
@@ -149,18 +197,15 @@ impl ExecutionPlan for JoinKeysExec {
     ) -> Result<SendableRecordBatchStream> {
         let input = self.input.execute(partition, context)?;
         let keys = KeyCollector {
-            key: Arc::clone(&self.key),
+            values: self.values.clone(),
+            ranges: self.filter.blank.clone().map(RangeCollector::new),
             filter: self.filter.clone(),
             seen: HashSet::new(),
             is_unknown: false,
         };
         let rows = stream::try_unfold((input, keys), |(mut input, mut keys)| async move {
             let Some(batch) = input.try_next().await? else { return keys.finish().map(|()| None) };
-            match keys.key.evaluate(&batch) {
-                Ok(values) => keys.add(&values.into_array(batch.num_rows())?)?,
-                // The join fails by itself, if it needs the value of that row.
-                Err(_) => keys.is_unknown = true,
-            }
+            keys.add_rows(&batch)?;
             Ok(Some((batch, (input, keys))))
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
@@ -168,41 +213,77 @@ impl ExecutionPlan for JoinKeysExec {
 }
 
 struct KeyCollector {
-    key: Arc<dyn PhysicalExpr>,
+    values: Vec<Arc<dyn PhysicalExpr>>,
+    ranges: Option<RangeCollector>,
     filter: KeyFilter,
     /// All keys until there are too many to list; after that only the extremes of each batch are added.
     seen: HashSet<ScalarValue>,
-    /// True if a key could not be computed.
+    /// True if a key could not be computed, or if the ranges have too many.
     is_unknown: bool,
 }
 
 impl KeyCollector {
+    fn add_rows(&mut self, rows: &RecordBatch) -> Result<()> {
+        if self.is_unknown {
+            return Ok(());
+        }
+        match (evaluate(&self.values, rows), &mut self.ranges) {
+            // The join fails by itself, if it needs the value of that row.
+            (Err(_), _) => self.is_unknown = true,
+            (Ok(values), Some(ranges)) => self.is_unknown = !ranges.add(&values)?,
+            (Ok(values), None) => values.iter().try_for_each(|keys| self.add(keys))?,
+        }
+        Ok(())
+    }
+
     fn add(&mut self, keys: &ArrayRef) -> Result<()> {
-        for row in 0..keys.len() {
-            if self.seen.len() > self.filter.listed_max {
-                return self.add_extremes(keys);
+        if self.seen.len() <= self.filter.listed_max {
+            for run in partition(std::slice::from_ref(keys))?.ranges() {
+                self.seen.insert(ScalarValue::try_from_array(keys, run.start)?);
+                if self.seen.len() > self.filter.listed_max {
+                    break;
+                }
             }
-            self.seen.insert(ScalarValue::try_from_array(keys, row)?);
+        }
+        if self.seen.len() > self.filter.listed_max {
+            self.add_extremes(keys)?;
         }
         Ok(())
     }
 
     fn add_extremes(&mut self, keys: &ArrayRef) -> Result<()> {
-        for descending in [false, true] {
-            let first =
-                sort_limit(keys, Some(SortOptions { descending, nulls_first: false }), Some(1))?;
-            self.seen.insert(ScalarValue::try_from_array(&first, 0)?);
+        let extremes: [&mut dyn Accumulator; 2] = [
+            &mut MinAccumulator::try_new(keys.data_type())?,
+            &mut MaxAccumulator::try_new(keys.data_type())?,
+        ];
+        for extreme in extremes {
+            extreme.update_batch(std::slice::from_ref(keys))?;
+            self.seen.insert(extreme.evaluate()?);
         }
         Ok(())
     }
 
     fn finish(self) -> Result<()> {
+        let outcome = match self.ranges {
+            _ if self.is_unknown => FilterOutcome::default(),
+            Some(ranges) => {
+                FilterOutcome { tests: Vec::new(), ranges: Some(Arc::new(ranges.finish())) }
+            }
+            None => FilterOutcome { tests: self.tests(), ranges: None },
+        };
+        self.filter
+            .outcome
+            .set(outcome)
+            .or_else(|_| internal_err!("a join has read its build side twice"))
+    }
+
+    fn tests(&self) -> Vec<Test> {
         let mut keys: Vec<&ScalarValue> = self.seen.iter().filter(|key| !key.is_null()).collect();
         keys.sort_by(|one, other| {
             one.partial_cmp(other).expect("keys have one type, and are no floats")
         });
         let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
-        let tests = match (values.as_deref().filter(|_| !self.is_unknown), self.filter.matching) {
+        match (values.as_deref(), self.filter.matching) {
             (None, _) => Vec::new(),
             (Some([least, ..]), KeyMatch::AtLeast) => vec![Test::GtEq(least.clone())],
             (Some([.., greatest]), KeyMatch::AtMost) => vec![Test::LtEq(greatest.clone())],
@@ -210,10 +291,6 @@ impl KeyCollector {
                 vec![Test::GtEq(least.clone()), Test::LtEq(greatest.clone())]
             }
             (Some(all), _) => vec![Test::In(all.to_vec())],
-        };
-        self.filter
-            .tests
-            .set(tests)
-            .or_else(|_| internal_err!("a join has read its build side twice"))
+        }
     }
 }

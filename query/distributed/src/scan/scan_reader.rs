@@ -6,8 +6,8 @@ use std::sync::{
 };
 
 use arrow::{
-    array::{RecordBatch, RecordBatchOptions},
-    compute::concat_batches,
+    array::{AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions},
+    compute::{concat_batches, filter_record_batch},
     datatypes::SchemaRef,
 };
 use datafusion::{
@@ -26,6 +26,7 @@ use super::{
     TextCondition,
     bind::Above,
     dictionary_groups::Numbered,
+    range_selector::RangeSelector,
     scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
     scan_stream::StepwiseScan,
 };
@@ -148,8 +149,9 @@ pub(super) struct Reader {
     schema: SchemaRef,
     rows: Count,
     /// Scan of the current chunk.
-    scan: Option<Scan>,
+    scan: Option<(Scan, ScannedChunk)>,
     has_ended: bool,
+    selectors: Vec<RangeSelector>,
     /// Numbers of the texts in the latest dictionaries.
     numbered: Numbered,
     pool: Arc<dyn MemoryPool>,
@@ -161,29 +163,75 @@ impl Reader {
         partition: usize,
         (schema, rows): (SchemaRef, Count),
         pool: &Arc<dyn MemoryPool>,
-    ) -> Self {
+    ) -> Result<Self> {
+        let selectors = spec
+            .ranges
+            .iter()
+            .filter_map(|own| RangeSelector::new(own, &spec).transpose())
+            .collect::<Result<_>>()?;
         let (scan, numbered, pool) = (None, Numbered::default(), Arc::clone(pool));
-        Self { spec, bound, partition, schema, rows, scan, has_ended: false, numbered, pool }
+        Ok(Self {
+            spec,
+            bound,
+            partition,
+            schema,
+            rows,
+            scan,
+            has_ended: false,
+            selectors,
+            numbered,
+            pool,
+        })
     }
 
     /// Reads a little more of the current chunk, and closes it at its end. Returns the rows, if there were any.
     fn next_of_chunk(&mut self) -> Result<Option<RecordBatch>> {
         let wanted = self.wanted();
-        let Some(mut scan) = self.scan.take().filter(|_| wanted > 0) else { return Ok(None) };
+        let Some((mut scan, chunk)) = self.scan.take().filter(|_| wanted > 0) else {
+            return Ok(None);
+        };
         if self.bound.above.threshold.is_some() || self.bound.above.buckets.is_some() {
             scan.narrow(self.useful()?);
+        } else if self.selectors.iter().any(|own| own.ranges.nearest.is_some()) {
+            let Some(terms) = self.range_terms(&chunk) else { return Ok(None) };
+            scan.narrow(terms);
         }
         let before = scan.stats();
         let batch = scan.next();
         self.bound.binding.totals.add(before, scan.stats());
         let Some(batch) = batch else { return Ok(None) };
-        self.scan = Some(scan);
+        self.scan = Some((scan, chunk));
         let batch = batch.map_err(store_error)?;
         let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
         self.bound.given.fetch_add(rows as u64, Ordering::Relaxed);
-        self.rows.add(rows);
         let batch = if rows < batch.num_rows() { batch.slice(0, rows) } else { batch };
-        (rows > 0).then(|| self.fit(batch)).transpose()
+        if rows == 0 {
+            return Ok(None);
+        }
+        let batch = self.fit(batch).and_then(|batch| self.select_ranges(batch))?;
+        self.rows.add(batch.num_rows());
+        Ok((batch.num_rows() > 0).then_some(batch))
+    }
+
+    /// Returns conditions for the rows of a chunk that the ranges of joins still need; `None` if they need none.
+    fn range_terms(&self, chunk: &ScannedChunk) -> Option<Vec<Term>> {
+        let terms = self
+            .selectors
+            .iter()
+            .map(|own| own.needed_terms(self.spec.values_within(chunk, &own.ranges.time)));
+        Some(terms.collect::<Option<Vec<_>>>()?.concat())
+    }
+
+    fn select_ranges(&mut self, mut rows: RecordBatch) -> Result<RecordBatch> {
+        for selector in &mut self.selectors {
+            let filter =
+                self.bound.above.filter.as_ref().filter(|_| selector.ranges.nearest.is_some());
+            let eligible =
+                filter.map(|own| own.evaluate(&rows)?.into_array(rows.num_rows())).transpose()?;
+            let kept = selector.select(&rows, eligible.as_ref().map(|own| own.as_boolean()))?;
+            rows = filter_record_batch(&rows, &BooleanArray::new(kept, None))?;
+        }
+        Ok(rows)
     }
 
     /// Returns the next chunk that may hold needed rows.
@@ -192,7 +240,11 @@ impl Reader {
         loop {
             let at = self.bound.next.fetch_add(1, Ordering::Relaxed);
             let Some(chunk) = self.spec.chunks.get(at) else { return Ok(None) };
-            if self.wanted() > 0 && self.spec.may_hold(chunk, &useful) {
+            if self.wanted() > 0
+                && self.spec.may_hold(chunk, &useful)
+                && self.spec.may_hold(chunk, &self.spec.predicate.terms)
+                && self.range_terms(chunk).is_some()
+            {
                 return Ok(Some(chunk.clone()));
             }
         }
@@ -201,13 +253,15 @@ impl Reader {
     /// Starts a scan of the rows of a chunk that pass the conditions of a specification.
     fn filtered_scan(&self, spec: &ScanSpec, chunk: &ScannedChunk) -> Result<Scan> {
         let binding = &self.bound.binding;
+        let mut predicate = spec.predicate.clone();
+        predicate.terms.extend(self.range_terms(chunk).into_iter().flatten());
         let request = ScanRequest {
             chunk: chunk.id,
             last: chunk.last,
             snapshot: binding.snapshot,
             own: binding.own.as_ref().map(|own| own.of_chunk(chunk.id)),
             columns: spec.read_schema(),
-            predicate: spec.predicate.clone(),
+            predicate,
         };
         let scan = binding.store.scan(request).map_err(store_error)?;
         let scan = scan.knowing(spec.tested_schema()).with_shortcuts(binding.shortcuts);
@@ -244,7 +298,7 @@ impl Reader {
     }
 
     /// Starts the scan of a chunk with everything that lets it skip rows.
-    fn open(&mut self, chunk: ScannedChunk) -> Result<Scan> {
+    fn open(&mut self, mut chunk: ScannedChunk) -> Result<(Scan, ScannedChunk)> {
         self.spec.enter_chunk(chunk.id);
         let binding = &self.bound.binding;
         binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
@@ -252,13 +306,17 @@ impl Reader {
         if let Some(bounded) = self.bound_by_index(&mut scan, &chunk)? {
             scan = self.filtered_scan(&bounded, &chunk)?;
         }
-        if let Some(ranges) = chunk.since {
+        if let Some(ranges) = chunk.since.take() {
             let Some(time) = &self.spec.time else {
                 return internal_err!("a scan since a commit needs a time column");
             };
             scan = scan.since(time, ranges).map_err(store_error)?;
         }
-        if let Some(latest) = &self.spec.latest {
+        if let Some(shares) = self.spec.sample {
+            scan = scan.sampled(shares);
+        } else if let Some(own) = self.spec.ranges.iter().find(|own| own.nearest.is_some()) {
+            scan = scan.ordered(&own.time, !own.looks_ahead());
+        } else if let Some(latest) = &self.spec.latest {
             scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
         } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {
             scan = match rows {
@@ -272,7 +330,7 @@ impl Reader {
             answers.add(self.partition, scan.answer(asked));
         }
         binding.totals.add(ScanStats::default(), scan.stats());
-        Ok(scan)
+        Ok((scan, chunk))
     }
 
     /// Converts a batch from the form of the chunk store to the output schema.

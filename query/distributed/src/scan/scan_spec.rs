@@ -15,10 +15,12 @@ use hypertide_proto::{
     schema::{Column, ColumnType, NAME_BYTES_MAX},
     time::TimeRange,
 };
-use hypertide_storage::{Asked, Latest, LatestBy, RowsSince};
+use hypertide_storage::{Asked, Latest, LatestBy, RowsSince, SampleShares};
 use serde::{Deserialize, Serialize};
 
-use super::{ExpressionLookup, KeyFilter, ScanIndex, TextCondition, TopBuckets};
+use super::{
+    ExpressionLookup, KeyFilter, ScanIndex, TextCondition, TopBuckets, series_ranges::SeriesRanges,
+};
 use crate::route::ScanChunk;
 
 /// Up to this limit, a single partition reads all rows.
@@ -84,6 +86,10 @@ pub struct ScanSpec {
     /// Filters of joins above the scan, on the same node. They become part of the predicate when they are complete.
     #[serde(skip)]
     pub key_filters: Vec<KeyFilter>,
+    /// The times that these joins need of each series. Other rows may be skipped.
+    pub ranges: Vec<Arc<SeriesRanges>>,
+    /// For a scan of random rows.
+    pub sample: Option<SampleShares>,
     /// Conditions that the scan tests after the predicate. Set by the data node.
     #[serde(skip)]
     pub text_conditions: Vec<TextCondition>,
@@ -145,6 +151,8 @@ impl ScanSpec {
             predicate: Predicate::default(),
             tested: Vec::new(),
             key_filters: Vec::new(),
+            ranges: Vec::new(),
+            sample: None,
             text_conditions: Vec::new(),
             indexes: Vec::new(),
             expression_lookups: Vec::new(),
@@ -214,6 +222,10 @@ impl ScanSpec {
     pub(super) fn with_known_keys(mut self) -> Self {
         for filter in std::mem::take(&mut self.key_filters) {
             self.predicate.terms.extend(filter.terms());
+            self.ranges.extend(filter.ranges());
+        }
+        if let Some(own) = self.ranges.iter().find(|own| own.nearest.is_some()) {
+            self.chunks.sort_by_key(|chunk| chunk.time.map(|time| !own.point(time.start())));
         }
         self
     }
@@ -225,6 +237,9 @@ impl ScanSpec {
             && self.buckets.is_none()
             && self.answer.is_none()
             && self.latest.is_none()
+            && self.sample.is_none()
+            && !self.key_filters.iter().any(KeyFilter::selects_nearest)
+            && self.ranges.iter().all(|own| own.nearest.is_none())
     }
 
     /// Returns how many chunks are worth reading in parallel: one if few rows are needed, and with an order only
@@ -246,18 +261,27 @@ impl ScanSpec {
 
     /// Returns true if a chunk may hold rows that pass these terms, judging by its time slice alone.
     pub(crate) fn may_hold(&self, chunk: &ScannedChunk, terms: &[Term]) -> bool {
-        let (Some(time), Some(slice)) = (&self.time, chunk.time) else { return true };
-        let column = self.columns.iter().find(|column| column.name == *time);
-        // Dates are days and UUIDs are texts, but their slices are in microseconds.
-        if column
-            .is_none_or(|column| matches!(column.column_type, ColumnType::Date | ColumnType::Uuid))
-        {
-            return true;
-        }
-        let last = if slice.end() == i64::MAX { i64::MAX } else { slice.end() - 1 };
-        let (min, max) = (Value::Int(slice.start().into()), Value::Int(last.into()));
+        let Some(time) = &self.time else { return true };
+        let [min, max] = self.values_within(chunk, time).map(|end| Value::Int(end.into()));
         let zone = Zone { min: Some(&min), max: Some(&max), nulls: 0, rows: 1 };
         terms.iter().all(|term| term.column != *time || term.test.may_pass(zone))
+    }
+
+    /// Returns the least and the greatest integer that a column may have in a chunk.
+    pub(super) fn values_within(&self, chunk: &ScannedChunk, name: &String) -> [i64; 2] {
+        let column = self
+            .columns
+            .iter()
+            .find(|column| column.name == *name && self.time.as_ref() == Some(name));
+        // Dates are days and UUIDs are texts, but their slices are in microseconds.
+        let has_unit = column
+            .is_some_and(|own| !matches!(own.column_type, ColumnType::Date | ColumnType::Uuid));
+        match chunk.time.filter(|_| has_unit) {
+            Some(slice) => {
+                [slice.start(), if slice.end() == i64::MAX { i64::MAX } else { slice.end() - 1 }]
+            }
+            None => [i64::MIN, i64::MAX],
+        }
     }
 
     /// Returns the same scan with the column names that the chunk store uses.

@@ -46,6 +46,8 @@ pub(super) const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
 /// Setting that turns off the indexes of ordinary tables.
 const INDEXES: &str = "hypertide.enable_indexes";
+/// Setting that turns off the samples of tables and the ordering of joins.
+const STATISTICS: &str = "hypertide.enable_statistics";
 /// Setting that turns off the Bloom filters of blocks.
 pub(crate) const BLOOM_FILTERS: &str = "hypertide.enable_bloom_filters";
 /// Setting that turns off the cache of blocks in which no row passed a filter.
@@ -121,6 +123,7 @@ impl Frame {
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
             uses_indexes: settings.on(INDEXES),
+            uses_statistics: settings.on(STATISTICS),
             shortcuts: ScanShortcuts {
                 bloom_filters: settings.on(BLOOM_FILTERS),
                 filter_cache: settings.on(FILTER_CACHE),

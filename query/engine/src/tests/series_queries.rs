@@ -1,5 +1,9 @@
 //! Tests that the shortcuts for time buckets, texts, joins and last rows answer as plans without push-down do.
 
+mod batch_kernels;
+mod nearest_rows;
+mod statistics;
+
 use super::cluster::Cluster;
 use crate::Session;
 

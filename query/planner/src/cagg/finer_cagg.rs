@@ -12,9 +12,11 @@ use std::{
 use hypertide_meta::catalog::Catalog;
 use hypertide_proto::{ids::TableId, time::TimeRange};
 use hypertide_sql::{
-    binder::tree::{Cast, ColumnId, Comparison, Relation, Scalar, ScalarKind, TableScan},
+    binder::tree::{
+        Cast, ColumnId, Comparison, Relation, Scalar, ScalarKind, TableScan, comparison_of,
+    },
     functions::call::key_kernel,
-    lower::{Environment, comparison_of, scalar_value},
+    lower::{Environment, scalar_value},
     pg_types::pg_type::PgType,
 };
 
@@ -193,16 +195,9 @@ fn filtered_scan(rows: &Relation) -> Option<(&TableScan, Vec<&Scalar>)> {
         other => (other, [].as_slice()),
     };
     if let Relation::Table(scan) = input {
-        Some((scan, conditions.iter().flat_map(conjuncts).collect()))
+        Some((scan, conditions.iter().flat_map(Scalar::conjuncts).collect()))
     } else {
         None
-    }
-}
-
-pub(super) fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
-    match &condition.kind {
-        ScalarKind::And(parts) => parts.iter().flat_map(conjuncts).collect(),
-        _ => vec![condition],
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     bucketed_query::below_row_operators,
     cagg_state::CaggState,
     cagg_table::{BoundCagg, CaggTable},
-    finer_cagg::{conjuncts, time_bound},
+    finer_cagg::time_bound,
     kept_history::{ORPHANED, PINNED},
     partials::aggregate,
     range_set::RangeSet,
@@ -57,7 +57,7 @@ impl HistoryCondition {
         let (_, test) = computed.pop().filter(|_| is_on_keys).ok_or_else(refused)?;
         let mut starts = RangeSet::from(TimeRange::ALL);
         let mut is_window = true;
-        for part in conjuncts(&test) {
+        for part in test.conjuncts() {
             match time_bound(part, cagg.query.bucket_column(), environment) {
                 Some(times) => starts = starts.intersection(&times),
                 None => is_window &= part.kind == ScalarKind::Constant(true.into()),

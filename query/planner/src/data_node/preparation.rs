@@ -25,9 +25,9 @@ use hypertide_storage::ChunkStore;
 
 use super::lookup::DecodedLookup;
 use crate::rules::{
-    JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
-    group_by_runs, look_up_expressions, merge_stored_partials, prepare_expressions, spill_joins,
-    yield_in_joins,
+    JoinSpilling, aggregate_in_one_step, compute_moving_sums, filter_by_join_keys,
+    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, look_up_expressions,
+    merge_stored_partials, prepare_expressions, search_ranges, spill_joins, yield_in_joins,
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
@@ -143,9 +143,9 @@ fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
 
 /// Applies the rules that depend only on the number of partitions.
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
-    let plan = aggregate_in_one_step(partition_scans(plan, partitions)?)?;
-    let plan = prepare_expressions(&yield_in_joins(&plan)?)?;
-    spill_joins(&group_by_runs(plan)?, JoinSpilling::WhenFull)
+    let plan = inline_numeric_keys(aggregate_in_one_step(partition_scans(plan, partitions)?)?)?;
+    let plan = prepare_expressions(&search_ranges(&yield_in_joins(&plan)?)?)?;
+    spill_joins(&compute_moving_sums(group_by_runs(plan)?)?, JoinSpilling::WhenFull)
 }
 
 fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {

@@ -18,7 +18,7 @@ use datafusion::{
     logical_expr::LogicalPlan,
     physical_plan::ExecutionPlan,
 };
-use hypertide_distributed::{ChunkScanExec, ScanRows};
+use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     catalog_function::calls_catalog_function, context::QueryContext, filtered_scan::FilteredTable,
-    stored_table::StoredTable,
+    rules::estimate_scan, stored_table::StoredTable,
 };
 
 /// One in this number of rows is expected to pass the conditions of a scan, as DataFusion assumes for a filter.
@@ -162,12 +162,19 @@ struct ScanTraits {
     tested_terms: usize,
     /// Logarithm of the number of rows. The smaller side of a join becomes its hash table.
     size_class: Option<u32>,
+    /// The same by the sample of the table, if there is one.
+    estimated_class: Option<u32>,
 }
 
 impl ScanTraits {
-    fn of(FilteredTable { rows, tested_terms, .. }: &FilteredTable) -> Self {
+    fn of(FilteredTable { table, rows, tested_terms }: &FilteredTable) -> Self {
         let size_class = rows.plan.rows.checked_ilog2();
-        Self { rows: RowTraits::of(rows), tested_terms: *tested_terms, size_class }
+        let estimate = || {
+            estimate_scan(&ChunkScanExec::planned(ScanSpec::of(table.table(), Some(&[])), rows))
+                .rows
+        };
+        let estimated_class = rows.plan.profile.as_ref().map(|_| estimate().log2() as u32);
+        Self { rows: RowTraits::of(rows), tested_terms: *tested_terms, size_class, estimated_class }
     }
 }
 

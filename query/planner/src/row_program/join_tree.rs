@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use hypertide_sql::{
-    binder::{
-        is_volatile_call,
-        tree::{ColumnId, JoinKind, Relation, Scalar, ScalarKind},
-    },
-    lower::conjuncts,
+use hypertide_sql::binder::{
+    is_volatile_call,
+    tree::{ColumnId, JoinKind, Relation, Scalar, ScalarKind},
 };
 
 /// The parts of a tree. Its rows are those of all inputs that pass the conditions, none of which is volatile.
@@ -98,7 +95,8 @@ impl<'a> JoinTree<'a> {
     }
 
     fn split(&self, conditions: &[Scalar]) -> Option<Vec<Scalar>> {
-        let mut parts: Vec<Scalar> = conditions.iter().flat_map(conjuncts).cloned().collect();
+        let mut parts: Vec<Scalar> =
+            conditions.iter().flat_map(Scalar::conjuncts).cloned().collect();
         parts.iter_mut().for_each(|part| part.rename(&self.originals));
         (!parts.iter().any(is_volatile)).then_some(parts)
     }

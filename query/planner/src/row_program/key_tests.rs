@@ -5,8 +5,7 @@ use datafusion::logical_expr::Expr;
 use hypertide_proto::predicate::{Test, Value};
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::tree::{Cast, ColumnId, Comparison, Scalar, ScalarKind, SubqueryKind},
-    lower::{comparison_of, conjuncts},
+    binder::tree::{Cast, ColumnId, Comparison, Scalar, ScalarKind, SubqueryKind, comparison_of},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
@@ -207,7 +206,7 @@ impl ProgramCompiler<'_> {
 /// Returns an expression without columns that a column equals in all rows that pass the conditions.
 pub fn fixed_value(conditions: &[Scalar], column: ColumnId) -> Option<&Scalar> {
     let mut comparisons =
-        conditions.iter().flat_map(conjuncts).filter_map(comparisons_in).flatten();
+        conditions.iter().flat_map(Scalar::conjuncts).filter_map(comparisons_in).flatten();
     let found = comparisons.find(|(comparison, operand, value)| {
         *comparison == Comparison::Equal
             && is_column(operand, column)

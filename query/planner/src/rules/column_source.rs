@@ -1,9 +1,10 @@
 //! Traces a column of a plan back to the scan that reads it.
 
-use std::sync::Arc;
+use std::{ptr, sync::Arc};
 
 use datafusion::{
     common::JoinType,
+    error::Result,
     physical_expr::{
         PhysicalExpr, ScalarFunctionExpr,
         expressions::{CastExpr, Column},
@@ -20,10 +21,10 @@ use datafusion::{
         windows::{BoundedWindowAggExec, WindowAggExec},
     },
 };
-use hypertide_distributed::{ChunkScanExec, RemoteFragmentExec};
+use hypertide_distributed::{AsofJoinExec, ChunkScanExec, RemoteFragmentExec, ScanSpec, Spread};
 use hypertide_proto::schema;
 
-use super::Plan;
+use super::{Plan, push_down::filter_and_project::can_travel, with_inputs};
 
 /// A column of a scan whose values a plan passes on unchanged. The plan's rows with one of these values depend on no rows of
 /// the scan that have another one.
@@ -74,6 +75,47 @@ pub(super) fn has_window(plan: &Plan) -> bool {
     window_functions(plan.as_ref()).is_some() || plan.children().into_iter().any(has_window)
 }
 
+/// Returns the scan of which a plan passes on each row. With `filtered`, one filter right above the scan may drop some.
+pub(super) fn scan_of_rows(plan: &Plan, filtered: bool) -> Option<&ChunkScanExec> {
+    if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
+        return scan_of_rows(fragment.inner(), filtered);
+    }
+    let [input] = plan.children()[..] else { return plan.downcast_ref() };
+    if plan.fetch().is_some() || !can_travel(plan).ok()? {
+        return None;
+    }
+    if plan.is::<FilterExec>() {
+        return input.downcast_ref().filter(|_| filtered);
+    }
+    (plan.is::<ProjectionExec>() || only_moves_rows(plan)).then(|| scan_of_rows(input, filtered))?
+}
+
+/// Changes one scan of a plan.
+pub(super) fn with_changed_scan(
+    plan: &Plan,
+    scan: &ChunkScanExec,
+    change: &dyn Fn(&mut ScanSpec),
+) -> Result<Plan> {
+    if plan.downcast_ref::<ChunkScanExec>().is_some_and(|found| ptr::eq(found, scan)) {
+        let mut spec = scan.spec().clone();
+        change(&mut spec);
+        return Ok(Arc::new(scan.with_leaf(spec)));
+    }
+    if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
+        let inner = with_changed_scan(fragment.inner(), scan, change)?;
+        return Ok(Arc::new(fragment.with_inner(inner, Spread::Any)));
+    }
+    let inputs = plan.children().into_iter().map(|input| with_changed_scan(input, scan, change));
+    with_inputs(plan, inputs.collect::<Result<_>>()?)
+}
+
+fn only_moves_rows(plan: &Plan) -> bool {
+    plan.is::<CoalescePartitionsExec>()
+        || plan.is::<RepartitionExec>()
+        || plan.is::<SortExec>()
+        || plan.is::<SortPreservingMergeExec>()
+}
+
 fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
         return Some(ColumnSource { scan, column: scan.spec().columns.get(at)?, is_cast: false });
@@ -104,10 +146,7 @@ fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
             functions.iter().all(|function| function.partition_by().iter().any(is_column))
         }
         None => {
-            plan.is::<CoalescePartitionsExec>()
-                || plan.is::<RepartitionExec>()
-                || plan.is::<SortExec>()
-                || plan.is::<SortPreservingMergeExec>()
+            only_moves_rows(plan) || plan.is::<AsofJoinExec>() && at < input.schema().fields().len()
         }
     };
     passes_on.then(|| source_at(at, input)).flatten()

@@ -24,7 +24,7 @@ use datafusion::{
         projection::{ProjectionExec, ProjectionExpr},
     },
 };
-use hypertide_sql::functions::fuse_numeric_calls;
+use hypertide_sql::functions::{fuse_numeric_calls, short_operand};
 
 use super::{
     Plan,
@@ -175,11 +175,14 @@ impl OperandPreparer {
         &mut self,
         function: &Arc<AggregateFunctionExpr>,
     ) -> Result<Arc<AggregateFunctionExpr>> {
-        let compares = matches!(function.fun().name(), "min" | "max");
         let old = function.all_expressions();
         let arguments = old.args.iter().map(|argument| {
             let argument = self.prepare(argument)?;
-            Ok(if compares { unify_operand_nans(argument, &self.input)?.data } else { argument })
+            Ok(match function.fun().name() {
+                "min" | "max" => unify_operand_nans(argument, &self.input)?.data,
+                "pg.sum_numeric" => short_operand(&argument).unwrap_or(argument),
+                _ => argument,
+            })
         });
         let arguments = arguments.collect::<Result<Vec<_>>>()?;
         if old.args.iter().zip(&arguments).all(|(old, new)| Arc::ptr_eq(old, new)) {

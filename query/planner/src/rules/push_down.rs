@@ -3,10 +3,11 @@
 
 pub(super) mod aggregate;
 pub(super) mod expression_lookups;
-mod filter_and_project;
+pub(super) mod filter_and_project;
 mod fragment_depth;
 mod join;
-mod scan_filters;
+pub(super) mod last_rows;
+pub(super) mod scan_filters;
 pub(super) mod scan_hints;
 mod sort_and_limit;
 pub(super) mod text_filters;
@@ -34,8 +35,14 @@ use super::{Plan, with_inputs};
 type Step = fn(&Plan) -> Result<Option<Plan>>;
 
 /// Steps, of which at most one applies to a node.
-const STEPS: [Step; 5] =
-    [filter_and_project::push, join::push, aggregate::push, window::push, sort_and_limit::push];
+const STEPS: [Step; 6] = [
+    filter_and_project::push,
+    join::push,
+    join::push_asof,
+    aggregate::push,
+    window::push,
+    sort_and_limit::push,
+];
 
 /// Moves each node whose inputs are fragments into them, if a step allows that. A node that stays on the access node ends
 /// the fragment, because its parent no longer has a fragment as input.

@@ -18,6 +18,8 @@ mod join_input;
 mod join_run;
 mod partition;
 mod probe_order;
+mod range_join;
+mod range_search;
 mod series_lookup;
 pub(super) mod stream_source;
 #[cfg(test)]
@@ -41,6 +43,7 @@ use datafusion::{
     },
 };
 use join_run::JoinRun;
+pub(crate) use range_join::search_ranges;
 
 use super::Plan;
 
@@ -72,7 +75,7 @@ pub(crate) fn spill_joins(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
 }
 
 /// Returns the hash join that an operator computes, whether it can spill or not.
-pub fn find_hash_join(plan: &Plan) -> Option<&HashJoinExec> {
+pub(super) fn find_hash_join(plan: &Plan) -> Option<&HashJoinExec> {
     plan.downcast_ref::<SpillingJoinExec>().map(|spilling| &*spilling.join).or(plan.downcast_ref())
 }
 

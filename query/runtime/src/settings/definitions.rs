@@ -56,6 +56,7 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.enable_indexes", "on", Kind::Bool),
     Known("hypertide.enable_plan_cache", "on", Kind::Bool),
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
+    Known("hypertide.enable_statistics", "on", Kind::Bool),
     Known("hypertide.enable_summaries", "on", Kind::Bool),
     Known(
         "hypertide.read_consistency",

@@ -42,6 +42,7 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("hypertide.enable_indexes", "Lets scans of ordinary tables use their keys and indexes."),
         ("hypertide.enable_plan_cache", "Reuses the plans of earlier statements."),
         ("hypertide.enable_pushdown", "Runs filters, aggregates and joins on data nodes."),
+        ("hypertide.enable_statistics", "Lets the planner sample tables and order joins by their rows."),
         ("hypertide.enable_summaries", "Lets scans answer from zone maps and end early."),
         ("hypertide.use_caggs", "Lets queries of a hypertable read its continuous aggregates."),
     ]),

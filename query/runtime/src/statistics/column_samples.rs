@@ -8,7 +8,7 @@ use std::{
 };
 
 use arrow::{
-    array::{Array as _, ArrayRef},
+    array::{Array as _, ArrayRef, UInt32Array},
     compute::{filter, is_not_null, partition, sort_to_indices, take},
 };
 use chrono::{DateTime, Utc};
@@ -90,10 +90,7 @@ impl ValueDistribution {
         let pg_type = PgType::of_column(column.column_type);
         let share = |count: usize| count as f32 / sample.len() as f32;
         let values = filter(sample, &is_not_null(sample)?)?;
-        // Arrays of some types have no order, but equal ones have equal bytes.
-        let keys = comparison_keys(&values, pg_type).or_else(|_| to_stored(&values))?;
-        let order = sort_to_indices(&keys, None, None)?;
-        let mut runs = partition(&[take(&keys, &order, None)?])?.ranges();
+        let (order, mut runs) = sort_values(&values, pg_type)?;
         let distinct = count_distinct(&runs, sample.len() as f64 / rows as f64);
         let text_at = |rank: usize| {
             text_of(&values.slice(order.value(rank) as usize, 1))
@@ -121,6 +118,27 @@ impl ValueDistribution {
             bounds: bound_ranks(others).into_iter().filter_map(text_at).collect(),
         })
     }
+}
+
+/// Estimates the number of distinct values among so many rows from a sample of them.
+pub fn estimate_distinct(column: &Column, sample: &ArrayRef, rows: f64) -> Result<f64, Error> {
+    let (_, runs) = sort_values(
+        &filter(sample, &is_not_null(sample)?)?,
+        PgType::of_column(column.column_type),
+    )?;
+    Ok(count_distinct(&runs, sample.len() as f64 / rows))
+}
+
+/// Returns the positions of values in their order, and the runs of equal ones.
+fn sort_values(
+    values: &ArrayRef,
+    pg_type: PgType,
+) -> Result<(UInt32Array, Vec<Range<usize>>), Error> {
+    // Arrays of some types have no order, but equal ones have equal bytes.
+    let keys = comparison_keys(values, pg_type).or_else(|_| to_stored(values))?;
+    let order = sort_to_indices(&keys, None, None)?;
+    let runs = partition(&[take(&keys, &order, None)?])?.ranges();
+    Ok((order, runs))
 }
 
 /// Estimates the number of distinct values from the runs of equal ones in this share of the rows, by Haas and Stokes.

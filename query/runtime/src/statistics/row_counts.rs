@@ -35,8 +35,8 @@ struct RowCount {
 
 /// A summary of a table's chunks that differs after each change of its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct WrittenState {
-    rows: u64,
+pub struct WrittenState {
+    pub rows: u64,
     last_commit: Option<Csn>,
 }
 
@@ -115,7 +115,7 @@ impl RowCounts {
 }
 
 impl WrittenState {
-    fn of(catalog: &Catalog, table: TableId) -> Self {
+    pub fn of(catalog: &Catalog, table: TableId) -> Self {
         catalog.chunks_of(table).fold(Self::default(), |state, chunk| Self {
             rows: state.rows + chunk.rows,
             last_commit: state.last_commit.max(Some(chunk.last_csn)),

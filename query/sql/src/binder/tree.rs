@@ -16,6 +16,7 @@
 //! - A subquery may use columns of the queries around it: those that its relation uses but does not define.
 
 mod column_source;
+mod conditions;
 pub(crate) mod evaluation;
 mod gap_fill;
 mod skipped_rows;
@@ -25,6 +26,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 
 pub use self::column_source::{ColumnSource, result_domains};
+pub use self::conditions::comparison_of;
 pub use self::gap_fill::{BucketRange, FillMethod, FillRule, FilledColumn, GapFill, RangeEnd};
 use super::schema::TableDefinition;
 use crate::pg_types::{catalog::Procedure, pg_type::PgType};

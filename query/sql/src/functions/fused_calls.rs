@@ -10,6 +10,7 @@
 //! Within a fused call, numerics pass between [short kernels](super::Function::short) as plain integers.
 
 pub(super) mod numeric_chains;
+pub(super) mod short_operand;
 
 use std::{
     collections::HashMap,
@@ -246,7 +247,7 @@ impl ScalarUDFImpl for FusedCalls {
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let mut arguments = call.args.into_iter();
         let mut stack = Vec::new();
-        for step in &self.shortened {
+        for (at, step) in self.shortened.iter().enumerate() {
             let value = match step {
                 FusedStep::Argument => arguments
                     .next()
@@ -258,7 +259,11 @@ impl ScalarUDFImpl for FusedCalls {
                         // Kernels take the types from the values.
                         arg_fields: Vec::new(),
                         number_rows: call.number_rows,
-                        return_field: Arc::clone(result),
+                        return_field: Arc::clone(if at + 1 == self.shortened.len() {
+                            &call.return_field
+                        } else {
+                            result
+                        }),
                         config_options: Arc::clone(&call.config_options),
                     })?
                 }

@@ -1,7 +1,8 @@
 //! Calls a kernel once for each run of equal texts.
 //!
 //! Compressed chunks are sorted by series, so a tag repeats in thousands of rows in sequence. `LIKE`, regular expressions and
-//! all other functions of one tag then cost little more than comparing memory.
+//! all other functions of one tag then cost little more than comparing memory. Functions of documents and regular expressions
+//! cost more than hashing, so they are called once for each distinct text in any order.
 
 use std::{iter::zip, ops::Range};
 
@@ -10,6 +11,7 @@ use arrow::{
     compute::take,
     datatypes::DataType,
 };
+use datafusion::common::HashMap;
 
 use super::{Arguments, Function};
 use crate::Error;
@@ -18,12 +20,14 @@ use crate::Error;
 const RUN_ROWS_MIN: usize = 16;
 /// Number of runs that may be shorter at the start of a batch.
 const SHORT_RUNS_MAX: usize = 4;
+/// Greatest number of different texts in a batch without runs.
+const DISTINCT_TEXTS_MAX: usize = 256;
 /// Greatest size of results that are copied, in bytes. Even as bits, their elements fit into Arrow's 32-bit offsets.
 const RESULT_BYTES_MAX: usize = i32::MAX as usize / 8;
 
 /// Computes a function for all rows. Each array has one value for each row, or one value for all if its flag is set.
 ///
-/// Returns `None` unless the only varying argument is a text with long runs.
+/// Returns `None` unless the only varying argument is a text that repeats so.
 pub(super) fn call_by_runs(
     function: &Function,
     arrays: &[(ArrayRef, bool)],
@@ -33,21 +37,45 @@ pub(super) fn call_by_runs(
     let (Some((position, (texts, _))), None) = (varying.next(), varying.next()) else {
         return Ok(None);
     };
-    let Some(runs) = texts.as_string_opt().filter(|_| !function.volatile).and_then(long_runs)
-    else {
-        return Ok(None);
-    };
-    let starts = UInt32Array::from_iter_values(runs.iter().map(|run| run.start as u32));
+    let is_costly = function.name.starts_with("json") || function.name.contains("regex");
+    let groups = texts.as_string_opt().filter(|_| !function.volatile).and_then(|texts| {
+        long_runs(texts)
+            .map(|runs| groups_of_runs(&runs))
+            .or_else(|| is_costly.then(|| distinct_groups(texts))?)
+    });
+    let Some([starts, group_of_row]) = groups else { return Ok(None) };
     let mut of_runs = arrays.to_vec();
     of_runs.splice(position..=position, [(take(texts, &starts, None)?, false)]);
-    let arguments = Arguments::new(of_runs, runs.len(), function.takes_null, result.clone())?;
+    let arguments = Arguments::new(of_runs, starts.len(), function.takes_null, result.clone())?;
     let values = (function.kernel)(&arguments)?;
     if values.get_buffer_memory_size().saturating_mul(texts.len()) > RESULT_BYTES_MAX {
         return Ok(None);
     }
-    let mut run_of_row = Vec::with_capacity(texts.len());
-    zip(0_u32.., &runs).for_each(|(number, run)| run_of_row.resize(run.end, number));
-    Ok(Some(take(&values, &UInt32Array::from(run_of_row), None)?))
+    Ok(Some(take(&values, &group_of_row, None)?))
+}
+
+/// The first row of each group of equal texts, and the group of each row.
+type TextGroups = [UInt32Array; 2];
+
+fn groups_of_runs(runs: &[Range<usize>]) -> TextGroups {
+    let mut run_of_row = Vec::new();
+    zip(0_u32.., runs).for_each(|(number, run)| run_of_row.resize(run.end, number));
+    [UInt32Array::from_iter_values(runs.iter().map(|run| run.start as u32)), run_of_row.into()]
+}
+
+/// Returns `None` if there are few rows, or many different texts.
+fn distinct_groups(texts: &StringArray) -> Option<TextGroups> {
+    (texts.len() > DISTINCT_TEXTS_MAX).then_some(())?;
+    let (mut numbers, mut starts) = (HashMap::new(), Vec::new());
+    let groups = zip(0_u32.., texts).map(|(row, text)| {
+        let number = *numbers.entry(text).or_insert_with(|| {
+            starts.push(row);
+            starts.len() as u32 - 1
+        });
+        (starts.len() <= DISTINCT_TEXTS_MAX).then_some(number)
+    });
+    let groups = groups.collect::<Option<Vec<u32>>>()?;
+    Some([starts.into(), groups.into()])
 }
 
 /// Returns the runs of equal texts; `None` if they are short.
@@ -127,6 +155,17 @@ mod tests {
             let arguments = Arguments::new(arrays, texts.len(), false, DataType::Utf8).unwrap();
             prop_assert_eq!(by_runs, Some((function.kernel)(&arguments).unwrap()));
         }
+    }
+
+    #[test]
+    fn costly_functions_of_scattered_texts_give_the_results_of_single_rows() {
+        let texts = repeated(&Vec::from_iter((0..1000).map(|row| (row * row % 11 % 8, 1))));
+        let arrays =
+            vec![(Arc::new(texts) as ArrayRef, false), (Arc::new(repeated(&[(2, 1)])) as _, true)];
+        let function = find_function("textregexeq").unwrap();
+        let by_texts = call_by_runs(function, &arrays, &DataType::Boolean).unwrap();
+        let arguments = Arguments::new(arrays, 1000, false, DataType::Boolean).unwrap();
+        assert_eq!(by_texts, Some((function.kernel)(&arguments).unwrap()));
     }
 
     #[test]

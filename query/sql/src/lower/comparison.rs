@@ -12,8 +12,6 @@
 //! Floats get keys only where a join may hash them. Scans test the other comparisons by themselves, and the physical plan
 //! [unifies the NaNs](crate::pg_types::nan) of those that remain.
 
-use std::{collections::HashMap, sync::LazyLock};
-
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::{
     common::ScalarValue,
@@ -28,41 +26,19 @@ use crate::{
     functions::call::TypedExpr,
     pg_types::{
         calendar::DAY_MICROS,
-        catalog::{Procedure, catalog},
+        catalog::catalog,
         numeric::Numeric,
-        pg_type::{DECIMAL_DIGITS_MAX, Oid, PgType},
+        pg_type::{DECIMAL_DIGITS_MAX, PgType},
         time_zone::Zone,
     },
 };
-
-/// Functions of comparison operators.
-static COMPARISONS: LazyLock<HashMap<Oid, Comparison>> = LazyLock::new(|| {
-    let operators = [
-        ("=", Comparison::Equal),
-        ("<>", Comparison::NotEqual),
-        ("<", Comparison::Less),
-        ("<=", Comparison::LessOrEqual),
-        (">", Comparison::Greater),
-        (">=", Comparison::GreaterOrEqual),
-    ];
-    let entries = |(name, comparison)| {
-        catalog().operators(name).iter().map(move |entry| (entry.procedure.oid, comparison))
-    };
-    operators.into_iter().flat_map(entries).collect()
-});
-
-/// Returns the comparison that a function computes.
-#[must_use]
-pub fn comparison_of(procedure: &Procedure) -> Option<Comparison> {
-    COMPARISONS.get(&procedure.oid).copied()
-}
 
 /// Returns true for `real` and `double precision`.
 pub(super) const fn is_float(pg_type: PgType) -> bool {
     pg_type.oid == PgType::FLOAT4.oid || pg_type.oid == PgType::FLOAT8.oid
 }
 
-const fn operator(comparison: Comparison) -> Operator {
+pub(super) const fn operator(comparison: Comparison) -> Operator {
     match comparison {
         Comparison::Equal => Operator::Eq,
         Comparison::NotEqual => Operator::NotEq,
@@ -238,13 +214,7 @@ impl Lowering<'_> {
     /// Converts a constant date or timestamp to another such type, if each value of that type compares with it as before.
     fn converted(&self, value: &TypedExpr, target: PgType) -> Option<Expr> {
         let of = PgType::of(value.pg_type.oid);
-        let kernel = match (of, PgType::of(target.oid)) {
-            (PgType::DATE, PgType::TIMESTAMP) => "date_timestamp",
-            (PgType::DATE, PgType::TIMESTAMPTZ) => "date_timestamptz",
-            (PgType::TIMESTAMP, PgType::TIMESTAMPTZ) => "timestamp_timestamptz",
-            (PgType::TIMESTAMPTZ, PgType::TIMESTAMP) => "timestamptz_timestamp",
-            _ => return None,
-        };
+        let kernel = time_conversion(of, target)?;
         let constant = constant_value(&value.expr).ok()??;
         if let (ScalarValue::TimestampMicrosecond(Some(instant), _), PgType::TIMESTAMP) =
             (constant, PgType::of(target.oid))
@@ -261,6 +231,17 @@ impl Lowering<'_> {
         let call = self.calls.call(kernel, vec![value.clone()], result).ok()?;
         Some(lit(constant_value(&call).ok()??))
     }
+}
+
+/// Returns the kernel that converts a date or a timestamp for a comparison with another such type.
+pub(super) fn time_conversion(from: PgType, to: PgType) -> Option<&'static str> {
+    Some(match (PgType::of(from.oid), PgType::of(to.oid)) {
+        (PgType::DATE, PgType::TIMESTAMP) => "date_timestamp",
+        (PgType::DATE, PgType::TIMESTAMPTZ) => "date_timestamptz",
+        (PgType::TIMESTAMP, PgType::TIMESTAMPTZ) => "timestamp_timestamptz",
+        (PgType::TIMESTAMPTZ, PgType::TIMESTAMP) => "timestamptz_timestamp",
+        _ => return None,
+    })
 }
 
 /// Returns true if clocks do not change near a moment. Local times then lie before and after it as the moments do for which

@@ -12,7 +12,6 @@ use datafusion::{common::ScalarValue, logical_expr::LogicalPlanBuilder};
 
 use super::{
     Lowering,
-    comparison::comparison_of,
     constant::constant_value,
     domain::Domain,
     rows::Rows,
@@ -26,14 +25,7 @@ use crate::{
 impl Lowering<'_> {
     /// Returns only those rows of a relation that may pass a condition, if it keeps the first row of each partition of a window.
     pub(super) fn first_rows(&self, input: &Relation, condition: &Scalar) -> Option<Relation> {
-        let (comparison, left, right) = match &condition.kind {
-            ScalarKind::Compare(comparison, left, right) => (*comparison, &**left, &**right),
-            ScalarKind::Call(procedure, sides) => match sides.as_slice() {
-                [left, right] => (comparison_of(procedure)?, left, right),
-                _ => return None,
-            },
-            _ => return None,
-        };
+        let (comparison, left, right) = condition.as_comparison()?;
         let sides = [(comparison, left, right), (comparison.swapped(), right, left)];
         sides.into_iter().find_map(|(comparison, number, bound)| {
             let ScalarKind::Column(number) = number.kind else { return None };
@@ -46,7 +38,7 @@ impl Lowering<'_> {
         })
     }
 
-    fn constant_integer(&self, scalar: &Scalar) -> Option<i64> {
+    pub(super) fn constant_integer(&self, scalar: &Scalar) -> Option<i64> {
         if !scalar.outer_columns().is_empty() || has_subquery(scalar) || has_volatile(scalar) {
             return None;
         }

@@ -145,10 +145,12 @@ impl Lowering<'_> {
             let skipped = skipped.map(|skipped| coalesce(vec![skipped, lit(0_i64)]));
             let skipped = skipped.unwrap_or_else(|| lit(0_i64));
             conditions.push(number.gt(skipped.clone()));
-            conditions.extend(
-                fetched
-                    .map(|fetched| (last - skipped).lt_eq(fetched.clone()).or(fetched.is_null())),
-            );
+            conditions.extend(fetched.map(|fetched| match (skip, fetch) {
+                // In this form, the scan can leave out the other rows.
+                (Bound::None, Bound::Rows(_)) => last.lt_eq(fetched),
+                (Bound::Rows(skip), Bound::Rows(fetch)) => last.lt_eq(lit(skip + fetch)),
+                _ => (last - skipped).lt_eq(fetched.clone()).or(fetched.is_null()),
+            }));
         }
         rows.filter(conditions)
     }

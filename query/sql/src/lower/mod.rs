@@ -30,6 +30,7 @@ mod grouping;
 mod grouping_sets;
 mod limit;
 mod materialized;
+mod nearest_row;
 mod nesting;
 mod open_expression;
 mod optimizer;
@@ -51,7 +52,6 @@ mod tests;
 mod window;
 
 pub use checked_value::CheckedValue;
-pub use comparison::comparison_of;
 pub use constant::{constant_value, scalar_value};
 use datafusion::{
     common::ScalarValue,
@@ -63,7 +63,6 @@ pub use open_expression::{ExpressionInput, OpenExpression};
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
 pub use recursive::recursion_columns;
-pub use subquery::conjuncts;
 pub use template::{QueryTemplate, ScanConditions};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};

@@ -9,11 +9,11 @@ use datafusion::{common::DFSchema, logical_expr::Expr};
 
 use super::{
     Environment, ExpressionInput, Lowering, OpenExpression, Strictness, domain::Domain,
-    scalar::has_subquery, subquery::conjuncts,
+    scalar::has_subquery,
 };
 use crate::{
     Error,
-    binder::tree::{BoundQuery, Relation},
+    binder::tree::{BoundQuery, Relation, Scalar},
 };
 
 /// The expressions of a query over single rows of a table.
@@ -61,7 +61,7 @@ pub fn lower_per_row(
         let schema = DFSchema::new_with_metadata(fields, HashMap::new())?;
         Ok::<_, Error>(OpenExpression { expr, schema, inputs, may_take_long: true })
     };
-    let conditions = conditions.iter().flat_map(conjuncts).map(expression);
+    let conditions = conditions.iter().flat_map(Scalar::conjuncts).map(expression);
     Ok(Some(RowExpressions {
         conditions: conditions.map(open).collect::<Result<_, _>>()?,
         outputs: outputs.map(open).collect::<Result<_, _>>()?,

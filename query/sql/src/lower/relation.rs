@@ -18,7 +18,6 @@ use super::{
     domain::{Domain, DomainColumn, DomainColumns},
     rows::{Rows, is_computed_name, project},
     scalar::{has_subquery, has_volatile},
-    subquery::conjuncts,
 };
 use crate::{
     Error,
@@ -41,7 +40,7 @@ impl Lowering<'_> {
                 self.map(rows, add, domain)?
             }
             Relation::Filter { input, conditions } => {
-                let conditions: Vec<_> = conditions.iter().flat_map(conjuncts).collect();
+                let conditions: Vec<_> = conditions.iter().flat_map(Scalar::conjuncts).collect();
                 let first =
                     conditions.iter().find_map(|own| self.first_rows(input, own).map(Box::new));
                 let rows = self.relation(first.as_ref().unwrap_or(input), domain)?;
@@ -233,7 +232,7 @@ impl Lowering<'_> {
 
     fn join(&mut self, join: &Join, domain: &Domain) -> Result<Rows, Error> {
         let Join { left, right, kind, conditions } = join;
-        let conditions: Vec<_> = conditions.iter().flat_map(conjuncts).collect();
+        let conditions: Vec<_> = conditions.iter().flat_map(Scalar::conjuncts).collect();
         if *kind == JoinKind::Right {
             // Conditions with subqueries are planned for the rows of the right side.
             let rows = (self.relation(right, domain)?, left);
@@ -269,6 +268,15 @@ impl Lowering<'_> {
             _ => {
                 // The rows of the left side are the domain of the right side, and of the conditions.
                 let left = self.settle(left, domain)?;
+                if let Some(nearest) = self
+                    .nearest_row(&left, right)
+                    .filter(|_| kind == JoinKind::Inner || conditions.is_empty())
+                {
+                    let (rows, is_found) = self.join_nearest(left, nearest)?;
+                    let rows =
+                        rows.filter(Vec::from_iter((kind == JoinKind::Inner).then_some(is_found)))?;
+                    return self.filter(rows, conditions.to_vec(), domain);
+                }
                 if kind == JoinKind::Left {
                     wanted
                         .extend(conditions.iter().flat_map(|condition| condition.outer_columns()));

@@ -14,7 +14,6 @@ use datafusion::{
 
 use super::{
     Lowering,
-    comparison::comparison_of,
     connectives::{conjunction, disjunction},
     constant_value,
     domain::Domain,
@@ -23,7 +22,7 @@ use super::{
 };
 use crate::{
     Error,
-    binder::tree::{Cast, Comparison, ProcedureRef, Scalar, ScalarKind, Subquery},
+    binder::tree::{Cast, Comparison, ProcedureRef, Scalar, ScalarKind, Subquery, comparison_of},
     functions::{call::TypedExpr, find_function, fused_calls::fuse_calls, io, populates_record},
     interrupt::check_interrupt,
     pg_types::{

@@ -229,6 +229,15 @@ impl Lowering<'_> {
         id: ColumnId,
         domain: &Domain,
     ) -> Result<(Rows, Expr), Error> {
+        if let Some(nearest) = self
+            .nearest_row(&rows, &subquery.relation)
+            .filter(|_| !outer_columns(subquery).contains(&id))
+        {
+            let (mut rows, _) = self.join_nearest(rows, nearest)?;
+            let value = rows.column(id)?;
+            subquery.relation.each_definition(&mut |id| _ = rows.columns.remove(&id));
+            return Ok((rows, value));
+        }
         let (rows, inner, inner_domain) = self.inner_rows(rows, subquery, domain)?;
         let inner = self.settle(inner, &inner_domain)?;
         let (mut inner, value) = self.column_value(inner, id, &inner_domain)?;
@@ -364,7 +373,7 @@ impl Lowering<'_> {
         let rows = self.settle(rows, domain)?;
         let (rows, mut inner, inner_domain) = self.inner_rows(rows, subquery, domain)?;
         if let Some(condition) = condition {
-            inner = self.filter(inner, conjuncts(condition), &inner_domain)?;
+            inner = self.filter(inner, condition.conjuncts(), &inner_domain)?;
         }
         if inner.domain.is_empty() && inner.open.is_empty() {
             let (rows, exists) = self.join_existence(rows, inner, &inner_domain)?;
@@ -451,15 +460,6 @@ fn outer_columns(subquery: &Subquery) -> BTreeSet<ColumnId> {
 
 fn has_volatile_left_side(subquery: &Subquery) -> bool {
     matches!(&subquery.kind, SubqueryKind::Quantified { condition, .. } if has_volatile(condition))
-}
-
-/// Splits a condition at AND.
-#[must_use]
-pub fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
-    match &condition.kind {
-        ScalarKind::And(all) => all.iter().flat_map(conjuncts).collect(),
-        _ => vec![condition],
-    }
 }
 
 /// Returns true if the value of a subquery can be computed in the rows around it. A volatile function of a subquery that

@@ -11,7 +11,6 @@ use datafusion::{
 
 use super::{
     Environment, Lowering, Strictness, domain::Domain, lower_with, rows::is_computed_name,
-    subquery::conjuncts,
 };
 use crate::{
     Error,
@@ -64,7 +63,7 @@ impl ScanConditions {
     pub fn lower(&self, environment: &Environment) -> Result<Vec<Expr>, Error> {
         let mut lowering = Lowering::new(environment, Strictness::Strict);
         let (rows, domain) = (lowering.table(&self.scan)?, Domain::none());
-        let conditions = self.conditions.iter().flat_map(conjuncts);
+        let conditions = self.conditions.iter().flat_map(Scalar::conjuncts);
         conditions.map(|condition| lowering.expression(&rows, condition, &domain)).collect()
     }
 }

@@ -21,12 +21,12 @@ use sqlparser::{
 };
 
 pub(super) use self::keywords::is_name;
-pub use self::lexer::lex;
 use self::{
     dialect::Postgres,
     lexer::{error_near, query_around, token_text},
     rewrite::rewrite,
 };
+pub use self::{lexer::lex, rewrite::asof_join::ASOF_MARK};
 use super::limits::{DEPTH_MAX, check_depth};
 use crate::Error;
 

@@ -13,10 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hypertide_meta::catalog::{ChunkOrigin, ChunkState, Reject, Rule, TableKind};
+use hypertide_meta::catalog::{Catalog, ChunkState, Reject};
 use hypertide_proto::{
     ids::{ChunkId, Epoch, Rid},
-    wire::storage::{ChunkSpec, KeyLookup, Part},
+    wire::storage::{KeyLookup, Part},
 };
 use hypertide_runtime::Error;
 use hypertide_storage::batch::Encoded;
@@ -121,7 +121,10 @@ impl Writer {
             .filter_map(|(chunk, number)| {
                 let share = self.shares.get(chunk)?;
                 let part = share.part(*number)?;
-                Some((wire_part(share, *number, part), share.spooled(*number)))
+                Some((
+                    wire_part(&self.context.catalog.image().catalog, share, *number, part),
+                    share.spooled(*number),
+                ))
             })
             .collect();
         let (context, txn) = (Arc::clone(&self.context), self.txn.id());
@@ -322,24 +325,9 @@ async fn needless(
 }
 
 /// Converts a part to its wire format.
-pub(super) fn wire_part(share: &Share, number: u32, part: &Encoded) -> Part {
-    let mut spec = ChunkSpec {
-        chunk: share.chunk.id.0,
-        table: share.table.id.0,
-        origin: ChunkOrigin::of(&share.chunk).to_bytes().into(),
-        ..Default::default()
-    };
-    let stored = |name: &str| share.table.columns.stored_name(name).to_owned();
-    if let TableKind::Hypertable(hypertable) = &share.table.kind {
-        for dimension in &hypertable.dimensions {
-            match dimension.rule {
-                Rule::Time { .. } => spec.time_column = stored(&dimension.column),
-                Rule::Hash { .. } => spec.order_columns.push(stored(&dimension.column)),
-            }
-        }
-    }
+pub(super) fn wire_part(catalog: &Catalog, share: &Share, number: u32, part: &Encoded) -> Part {
     Part {
-        spec: Some(spec),
+        spec: Some(catalog.chunk_spec(Some(&share.table), &share.chunk)),
         epoch: share.chunk.epoch.0,
         part: number,
         rows: part.rows,

@@ -194,7 +194,12 @@ impl Writer {
             for number in share.readable_count()..share.count() {
                 let Some(part) = share.part(number) else { continue };
                 for rid in chunk.write_set() {
-                    by_disk.entry(rid).or_default().push(wire_part(share, number, part));
+                    by_disk.entry(rid).or_default().push(wire_part(
+                        &image.catalog,
+                        share,
+                        number,
+                        part,
+                    ));
                 }
             }
         }

@@ -312,7 +312,7 @@ impl Arriving<'_> {
             return Ok(false);
         }
         if let Some(plan) = plan.filter(|plan| plan.to == start.from) {
-            flush::write_plan(inner, chunk, plan)?;
+            flush::write_plan(inner, plan)?;
         }
         let standing = inner.replicas().standing(chunk);
         let here = |point: Point| (point.csn, point.chain) == (start.from.csn, start.from.chain);

@@ -19,7 +19,6 @@ use hypertide_sql::{
         tree::{Relation, Scalar, ScalarKind},
     },
     functions::{call::key_kernel, io::relabeled},
-    lower::conjuncts,
     pg_types::pg_type::PgType,
 };
 use hypertide_system_catalog::user_types::types_of_table;
@@ -88,7 +87,8 @@ pub(crate) fn compile_key(frame: &Frame, table: &Table, relation: &Relation) -> 
     });
     Some(RowKey {
         values: values.collect::<Option<_>>()?,
-        is_whole_condition: conditions.iter().flat_map(conjuncts).count() == positions.len(),
+        is_whole_condition: conditions.iter().flat_map(Scalar::conjuncts).count()
+            == positions.len(),
     })
 }
 

@@ -1,27 +1,26 @@
-//! ANALYZE: counts the rows of tables, and estimates the distribution of their values. No plan depends on the results.
+//! ANALYZE: counts the rows of tables, and samples them for the planner and for `pg_stats`.
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use arrow::{array::RecordBatch, compute::concat};
+use arrow::array::RecordBatch;
 use chrono::Utc;
-use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
+use hypertide_planner::{query_task::on_query_threads, table_sampling::sample_table};
 use hypertide_runtime::{
     Error,
     access::{Object, Right},
     statistics::column_samples::{TableSample, ValueDistribution},
 };
 use hypertide_sql::pg_types::time_zone::Zone;
-use hypertide_system_catalog::{
-    search_path::is_system, user_types::value_text, view_query::full_name,
-};
+use hypertide_system_catalog::{search_path::is_system, user_types::value_text};
 use hypertide_write::writer::blocking;
 use sqlparser::ast::ObjectName;
 
-use super::count_rows::{count_table, plan_unseen};
+use super::count_rows::count_table;
 use crate::{
     Session,
     session::{
@@ -30,9 +29,6 @@ use crate::{
     },
 };
 
-/// Rows of a sample, as in PostgreSQL, and the size at which it ends earlier.
-const SAMPLE_ROWS: f64 = 30_000.0;
-const SAMPLE_BYTES_MAX: usize = 32 << 20;
 /// Time limit for one table.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -92,14 +88,12 @@ async fn analyze_table(frame: &Frame, table: &Table) -> Result<(), Error> {
     let deadline = frame.deadline.min(Instant::now() + TABLE_TIMEOUT);
     let rows = count_table(frame, table, deadline).await?;
     statistics.row_counts.record(catalog, table.id, Some(rows));
-    let batches = read_sample(frame, table, rows, deadline).await?;
+    let sample = read_sample(frame, table.clone(), deadline).await?;
     let mut columns = BTreeMap::new();
-    for (at, column) in table.columns.columns.clone().into_iter().enumerate() {
-        let parts: Vec<_> = batches.iter().map(|batch| batch.column(at).as_ref()).collect();
-        if parts.is_empty() {
-            break;
-        }
-        let sample = concat(&parts)?;
+    let values = sample.columns().iter().filter(|own| !own.is_empty()).cloned();
+    for (column, sample) in
+        table.columns.columns.clone().into_iter().zip(values.collect::<Vec<_>>())
+    {
         let labels = frame.user_types().enum_of(&column)?;
         let name = column.stored_name().to_owned();
         let estimate = move || {
@@ -113,29 +107,17 @@ async fn analyze_table(frame: &Frame, table: &Table) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns batches, none of them empty, with a sample of a table that has this number of rows.
-async fn read_sample(
-    frame: &Frame,
-    table: &Table,
-    rows: u64,
-    deadline: Instant,
-) -> Result<Vec<RecordBatch>, Error> {
-    let percent = (100.0 * SAMPLE_ROWS / rows as f64).min(100.0);
-    let sql = format!(
-        "SELECT * FROM {} TABLESAMPLE BERNOULLI ({percent})",
-        full_name(&table.schema, &table.name)
-    );
-    let (plan, frame) = plan_unseen(frame, &sql, deadline).await?;
-    let mut stream = plan.execute_for_insert(&frame.ctx).await?;
-    let mut batches = Vec::new();
-    let mut bytes = 0;
-    while bytes < SAMPLE_BYTES_MAX
-        && let Some(batch) = stream.try_next().await?
-    {
-        for values in batch.columns() {
-            bytes += values.to_data().get_slice_memory_size()?;
-        }
-        batches.extend((batch.num_rows() > 0).then_some(batch));
-    }
-    Ok(batches)
+/// Takes the sample for the planner, and returns its rows.
+async fn read_sample(frame: &Frame, table: Table, deadline: Instant) -> Result<RecordBatch, Error> {
+    let ctx = frame
+        .at(Arc::clone(&frame.snapshot.image), deadline)
+        .ctx
+        .without_block_reads()
+        .without_statistics();
+    let statistics = Arc::clone(&frame.engine.waits.statistics);
+    on_query_threads(
+        &frame.ctx,
+        Box::pin(async move { sample_table(&table, &statistics, &ctx).await }),
+    )
+    .await
 }

@@ -70,7 +70,7 @@ async fn count_purged(frame: &Frame) {
 }
 
 /// Plans a query of the committed rows that needs no rights and counts in no statistics. Also returns its context.
-pub(super) async fn plan_unseen(
+async fn plan_unseen(
     frame: &Frame,
     sql: &str,
     deadline: Instant,

@@ -73,6 +73,9 @@ impl Explain {
     ) -> Result<RecordBatch, Error> {
         let began = Instant::now();
         let query = plan_query(frame, query, values).await?;
+        if self.0.costs && !self.0.verbose {
+            query.refresh_profiles(&frame.ctx).await?;
+        }
         let plan = query.physical(&frame.ctx).await?;
         let mut times = vec![(PLANNING, millis_since(began))];
         if self.0.analyze {
@@ -171,7 +174,8 @@ impl Explain {
             (true, true) => ShownFigures::RowsAndTimes,
         };
         let catalog = &frame.snapshot.image.catalog;
-        let describe = |plan| PlanReader::describe(plan, catalog, frame.text_style(), shown);
+        let describe =
+            |plan| PlanReader::describe(plan, catalog, frame.text_style(), shown, self.0.costs);
         let mut steps = part.plans.iter().map(describe);
         if let Some(action) = title_of(part) {
             return PlanNode { inputs: steps.map(|(node, _)| node).collect(), ..action };

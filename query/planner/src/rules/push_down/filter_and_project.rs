@@ -43,7 +43,7 @@ pub(super) fn input_of(node: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn Executi
 }
 
 /// Returns true if all expressions of the operator have the same result on a data node.
-pub(super) fn can_travel(node: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+pub(in crate::rules) fn can_travel(node: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     let mut travels = true;
     node.apply_expressions(&mut |expr| {
         travels &= !needs_access_node(expr);
@@ -53,7 +53,7 @@ pub(super) fn can_travel(node: &Arc<dyn ExecutionPlan>) -> Result<bool> {
 }
 
 /// Returns true if an expression is volatile or reads the catalog.
-pub(super) fn needs_access_node(expr: &Arc<dyn PhysicalExpr>) -> bool {
+pub(in crate::rules) fn needs_access_node(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let function = expr.downcast_ref::<ScalarFunctionExpr>().map(ScalarFunctionExpr::fun);
     expr.is_volatile_node()
         || function.is_some_and(catalog_function::reads_catalog)

@@ -1,9 +1,10 @@
-//! Join push-down: a hash join runs on the data nodes if each of them has all partners of its rows.
+//! Join push-down: a hash join or an ASOF join runs on the data nodes if each of them has all partners of its rows.
 //!
 //! - A hypertable is joined with a reference table, which lies on every node. Rows of the reference table must reach the result
 //!   only in pairs, since no node knows whether another one has found a partner for them.
 //!   A semi join by the hash column is the exception: all partners of a row lie on one node.
 //! - Two hypertables are joined by their hash columns, and equal buckets of both can be read from one node.
+//! - Large reference tables are joined on one node.
 
 use std::sync::Arc;
 
@@ -14,18 +15,23 @@ use datafusion::{
     physical_plan::{
         ExecutionPlanProperties,
         coalesce_partitions::CoalescePartitionsExec,
-        joins::{HashJoinExec, PartitionMode},
+        joins::{HashJoinExec, PartitionMode, utils::JoinOnRef},
     },
 };
-use hypertide_distributed::{RemoteFragmentExec, Spread, route::buckets_apart};
+use hypertide_distributed::{AsofJoinExec, RemoteFragmentExec, Spread, route::buckets_apart};
 
 use super::{below_exchange, filter_and_project::can_travel, gathered, sort_and_limit};
-use crate::rules::{Plan, column_source::is_hash_column};
+use crate::{
+    rules::{Plan, RowEstimator, column_source::is_hash_column, estimate_scan},
+    table_sampling::LARGE_TABLE_ROWS,
+};
 
 /// Rows of a reference table up to which every data node reads it for a join.
-const REFERENCE_ROWS_MAX: u64 = 1 << 20;
+const REFERENCE_ROWS_MAX: f64 = 1e6;
 /// The same for a semi join that returns rows of the reference table. Moving it saves little more than a round trip.
-const SEMI_JOIN_ROWS_MAX: u64 = 8192;
+const SEMI_JOIN_ROWS_MAX: f64 = 8192.0;
+/// Number of rows that a data node reads and joins in the time in which it sends one to a join of the access node.
+const SENDING_COST: f64 = 8.0;
 
 /// Moves a hash join into the fragments below it.
 pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {
@@ -37,7 +43,9 @@ pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {
     if join.null_aware || node.output_ordering().is_some() || !can_travel(node)? {
         return Ok(None);
     }
-    let Some(both) = chunks_of_both(join, left, right) else { return Ok(None) };
+    let Some(both) = chunks_of_both(*join.join_type(), join.on(), left, right) else {
+        return Ok(None);
+    };
     let inner = join
         .builder()
         .with_partition_mode(PartitionMode::CollectLeft)
@@ -54,33 +62,62 @@ pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {
     }
 }
 
-/// Returns a fragment that reads the chunks of both sides; `None` if partners may lie on different nodes.
+/// Moves an ASOF join into the fragments below it.
+pub(super) fn push_asof(node: &Plan) -> Result<Option<Plan>> {
+    let Some(join) = node.downcast_ref::<AsofJoinExec>() else { return Ok(None) };
+    let [Some(left), Some(right)] = join.sides.each_ref().map(below_exchange) else {
+        return Ok(None);
+    };
+    let keys: Vec<_> = join.condition.keys.iter().map(|key| join.columns(*key)).collect();
+    let Some(both) = chunks_of_both(JoinType::Left, &keys, left, right) else { return Ok(None) };
+    let inner = AsofJoinExec::over(
+        [left, right].map(|side| Arc::clone(side.inner())),
+        join.condition.clone(),
+    )?;
+    Ok(Some(Arc::new(both.with_inner(inner, Spread::Any))))
+}
+
+/// Returns a fragment that reads the chunks of both sides; `None` if partners may lie on different nodes, or if it gains nothing.
 fn chunks_of_both(
-    join: &HashJoinExec,
+    kind: JoinType,
+    keys: JoinOnRef<'_>,
     left: &RemoteFragmentExec,
     right: &RemoteFragmentExec,
 ) -> Option<RemoteFragmentExec> {
     use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right, RightAnti, RightSemi};
-    let (hypertable, reference) =
-        match (left.reference_chunk(), right.reference_chunk(), join.join_type()) {
-            (None, Some(reference), Inner | Left | LeftSemi | LeftAnti) => (left, reference),
-            (Some(reference), None, Inner | Right | RightSemi | RightAnti) => (right, reference),
-            (Some(_), None, LeftSemi) => {
-                return chunks_of_semi_join(left, right, join.on().iter().map(|(_, key)| key));
-            }
-            (None, Some(_), RightSemi) => {
-                return chunks_of_semi_join(right, left, join.on().iter().map(|(key, _)| key));
-            }
-            (None, None, _) => {
-                let mut keys = join.on().iter();
-                let by_hash = keys.any(|(one, other)| {
-                    is_hash_column(one, left.inner()) && is_hash_column(other, right.inner())
-                });
-                return by_hash.then(|| left.with_buckets_of(right)).flatten();
-            }
-            _ => return None,
-        };
-    hypertable.with_reference(reference).filter(|_| reference.rows <= REFERENCE_ROWS_MAX)
+    match (left.is_reference(), right.is_reference(), kind) {
+        (false, true, Inner | Left | LeftSemi | LeftAnti) => chunks_with_copies(left, right),
+        (true, false, Inner | Right | RightSemi | RightAnti) => chunks_with_copies(right, left),
+        (true, false, LeftSemi) => {
+            chunks_of_semi_join(left, right, keys.iter().map(|(_, key)| key))
+        }
+        (false, true, RightSemi) => {
+            chunks_of_semi_join(right, left, keys.iter().map(|(key, _)| key))
+        }
+        (false, false, _) => {
+            let by_hash = keys.iter().any(|(one, other)| {
+                is_hash_column(one, left.inner()) && is_hash_column(other, right.inner())
+            });
+            by_hash.then(|| left.with_buckets_of(right)).flatten()
+        }
+        (true, true, _) if scanned_rows(left) + scanned_rows(right) >= LARGE_TABLE_ROWS as f64 => {
+            left.with_inner(Arc::clone(left.inner()), Spread::OneNode).with_references_of(right)
+        }
+        _ => None,
+    }
+}
+
+/// Like [`chunks_of_both`], for a join in which each node reads its own copy of the reference tables.
+fn chunks_with_copies(
+    hypertable: &RemoteFragmentExec,
+    reference: &RemoteFragmentExec,
+) -> Option<RemoteFragmentExec> {
+    let rows = scanned_rows(reference);
+    let repeated = rows * (hypertable.fragments().len() - 1) as f64;
+    let sent = || RowEstimator::default().estimate(hypertable.inner()).rows;
+    let gains = rows < LARGE_TABLE_ROWS as f64
+        || rows <= REFERENCE_ROWS_MAX && repeated <= sent() * SENDING_COST;
+    (gains && reference.is_repeatable()).then(|| hypertable.with_references_of(reference))?
 }
 
 /// Like [`chunks_of_both`], for a semi join that returns rows of the reference table. `keys` are those of the hypertable.
@@ -89,10 +126,19 @@ fn chunks_of_semi_join<'a>(
     hypertable: &RemoteFragmentExec,
     mut keys: impl Iterator<Item = &'a PhysicalExprRef>,
 ) -> Option<RemoteFragmentExec> {
-    let reference = reference.reference_chunk().filter(|chunk| chunk.rows <= SEMI_JOIN_ROWS_MAX)?;
     let by_hash = keys.any(|key| is_hash_column(key, hypertable.inner()));
-    if !by_hash || !buckets_apart(hypertable.fragments()) {
+    if !by_hash
+        || !buckets_apart(hypertable.fragments())
+        || !reference.is_repeatable()
+        || scanned_rows(reference) > SEMI_JOIN_ROWS_MAX
+    {
         return None;
     }
-    hypertable.with_inner(Arc::clone(hypertable.inner()), Spread::Buckets).with_reference(reference)
+    hypertable
+        .with_inner(Arc::clone(hypertable.inner()), Spread::Buckets)
+        .with_references_of(reference)
+}
+
+fn scanned_rows(fragment: &RemoteFragmentExec) -> f64 {
+    fragment.scans().into_iter().map(|scan| estimate_scan(scan).rows).sum()
 }

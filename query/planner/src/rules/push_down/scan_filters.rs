@@ -90,7 +90,7 @@ fn term_of(expr: &PhysicalExprRef, scan: &ChunkScanExec) -> Option<Term> {
 }
 
 /// Converts a condition over rows of this schema into an operand and a test that it passes for exactly the same rows.
-pub(super) fn test_of<'a>(
+pub(in crate::rules) fn test_of<'a>(
     expr: &'a PhysicalExprRef,
     schema: &Schema,
 ) -> Option<(&'a PhysicalExprRef, Test)> {

@@ -168,7 +168,7 @@ fn latest(aggregate: &AggregateExec) -> Option<Latest> {
     let mut by: Option<LatestBy> = None;
     for function in aggregate.aggr_expr() {
         let descending = last_by(function, input, &keys, time.as_deref()?)?;
-        let one = LatestBy { column: time.clone()?, descending };
+        let one = LatestBy { column: time.clone()?, descending, rows: 1 };
         if by.as_ref().is_some_and(|by| *by != one) {
             return None;
         }

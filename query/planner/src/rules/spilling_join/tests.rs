@@ -191,3 +191,36 @@ async fn the_order_of_the_probe_side_and_a_limit_hold_on_disk() {
         assert_eq!(found, expected, "{join_type}");
     }
 }
+
+#[tokio::test]
+async fn a_join_by_ranges_returns_the_rows_of_a_hash_join_also_without_memory() {
+    use datafusion::{
+        common::JoinSide,
+        logical_expr::Operator,
+        physical_expr::expressions::{BinaryExpr, lit},
+        physical_plan::joins::utils::{ColumnIndex, JoinFilter},
+    };
+    let side = |width| table((0..2400).map(|n| (n % 11 != 0).then_some(n / 30)), width);
+    let binary =
+        |a, operator, b| Arc::new(BinaryExpr::new(a, operator, b)) as Arc<dyn PhysicalExpr>;
+    let number = |at| Arc::new(Column::new("number", at)) as Arc<dyn PhysicalExpr>;
+    let upper = binary(number(1), Operator::LtEq, binary(number(0), Operator::Plus, lit(15_i64)));
+    let filter = JoinFilter::new(
+        binary(binary(number(1), Operator::Gt, number(0)), Operator::And, upper),
+        [JoinSide::Left, JoinSide::Right].map(|side| ColumnIndex { index: 1, side }).to_vec(),
+        Arc::new(side(1).schema().project(&[1, 1]).unwrap()),
+    );
+    for (kind, width) in
+        [(JoinType::Full, 1), (JoinType::LeftAnti, 2000), (JoinType::RightSemi, 2000)]
+    {
+        let plain = join(&side(width), &side(1), kind, NullEquality::NullEqualsNothing);
+        let plain = builder(&plain).with_filter(Some(filter.clone())).build_exec().unwrap();
+        let searching =
+            spill_joins(&search_ranges(&plain).unwrap(), JoinSpilling::WhenFull).unwrap();
+        assert!(
+            rows(&searching, MEMORY_BYTES).await.unwrap() == rows(&plain, 1 << 30).await.unwrap(),
+            "{kind}"
+        );
+        assert_eq!(searching.children()[0].metrics().unwrap().spill_count() > Some(0), width > 1);
+    }
+}

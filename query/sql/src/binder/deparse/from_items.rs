@@ -5,7 +5,10 @@ use sqlparser::ast::{
 };
 
 use super::{TextPrinter, join, queries::OutputTargets, quote};
-use crate::parser::{fold, plain_table, table_name};
+use crate::{
+    binder::query::asof_join::asof_constraint,
+    parser::{fold, plain_table, table_name},
+};
 
 impl TextPrinter<'_> {
     pub(super) fn write_from(&mut self, word: &str, items: &[TableWithJoins]) -> Option<String> {
@@ -30,7 +33,9 @@ impl TextPrinter<'_> {
 
     fn write_join(&mut self, left: &str, next: &Join) -> Option<String> {
         let (kind, constraint) = join_parts(next)?;
-        let condition = match constraint {
+        let asof = asof_constraint(constraint);
+        let kind = if asof.is_some() { &format!("ASOF {kind}") } else { kind };
+        let condition = match asof.as_ref().unwrap_or(constraint) {
             JoinConstraint::On(condition) => {
                 let condition = self.write_condition(condition)?;
                 format!(" ON {}", self.unless_pretty(condition.text))

@@ -6,6 +6,7 @@ use datafusion::common::ScalarValue;
 use sqlparser::ast::{Expr, Join, JoinConstraint, JoinOperator, TableAlias};
 
 use super::{
+    asof_join::{asof_constraint, nearest_row},
     filter,
     from::{Item, Source, rename_columns},
     map,
@@ -30,6 +31,7 @@ impl Binder<'_> {
         let Join { relation, global, join_operator } = join;
         refuse(*global, "global")?;
         let (kind, constraint) = join_kind(join_operator)?;
+        let asof = asof_constraint(constraint);
         let reach = match kind {
             JoinKind::Inner | JoinKind::Left => Reach::Lateral,
             JoinKind::Right | JoinKind::Full => Reach::Forbidden,
@@ -37,7 +39,7 @@ impl Binder<'_> {
         let scope = &mut self.level_mut().scope;
         let outer = scope.visible.len();
         scope.visible.extend(left.visible.iter().map(|entry| Visible { reach, ..*entry }));
-        let right = self.nested(|binder| binder.bind_factor(relation))?;
+        let mut right = self.nested(|binder| binder.bind_factor(relation))?;
         let scope = &mut self.level_mut().scope;
         scope.visible.truncate(outer);
         scope.check_conflicts(&left.visible, &right.visible)?;
@@ -52,7 +54,7 @@ impl Binder<'_> {
             }
         }
         let mut merged = Vec::new();
-        let conditions = match constraint {
+        let mut conditions = match asof.as_ref().unwrap_or(constraint) {
             JoinConstraint::On(condition) => self.bind_on(condition, &left, &right)?,
             JoinConstraint::Using(names) => {
                 let names = names.iter().map(|name| match name_parts(name)?.as_slice() {
@@ -60,14 +62,17 @@ impl Binder<'_> {
                     _ => Err(syntax_error(".")),
                 });
                 let names = names.collect::<Bound<Vec<_>>>()?;
-                self.bind_using(&names, kind, [&left, &right], &mut merged)?
+                self.bind_using(&names, kind, [&left, &right], asof.is_some(), &mut merged)?
             }
             JoinConstraint::Natural => {
                 let names = self.shared_names(&left, &right);
-                self.bind_using(&names, kind, [&left, &right], &mut merged)?
+                self.bind_using(&names, kind, [&left, &right], false, &mut merged)?
             }
             JoinConstraint::None => None,
         };
+        if asof.is_some() {
+            right.relation = nearest_row(&left.relation, right.relation, kind, conditions.take())?;
+        }
         Ok(self.join_sources(left, right, kind, conditions, merged))
     }
 
@@ -107,12 +112,13 @@ impl Binder<'_> {
         names
     }
 
-    /// Compares the columns of USING or NATURAL, and merges them.
+    /// Compares the columns of USING or NATURAL, and merges them. The last one of an ASOF JOIN is its time.
     fn bind_using(
         &mut self,
         names: &[String],
         kind: JoinKind,
         sides: [&Source; 2],
+        is_asof: bool,
         merged: &mut Vec<(String, Operand)>,
     ) -> Bound<Option<Scalar>> {
         let [left, right] = sides.map(|side| self.side_columns(side));
@@ -128,14 +134,19 @@ impl Binder<'_> {
             let common = common_type(&[one.pg_type, other.pg_type], "JOIN/USING")?;
             let operand =
                 |column: &ScopeColumn| Operand::column(column.id, column.pg_type, NOWHERE);
-            let condition = self.operate("=", operand(one), operand(other))?;
+            let operator = if is_asof && names.last() == Some(name) { ">=" } else { "=" };
+            let condition = self.operate(operator, operand(one), operand(other))?;
             conditions.push(condition);
             let one_value = self.agree(operand(one), common)?;
             let other_value = self.agree(operand(other), common)?;
             let is_column =
                 |operand: &Operand| matches!(operand.scalar.kind, ScalarKind::Column(_));
             let value = match kind {
-                JoinKind::Inner if !is_column(&one_value) && is_column(&other_value) => other_value,
+                JoinKind::Inner
+                    if !is_asof && !is_column(&one_value) && is_column(&other_value) =>
+                {
+                    other_value
+                }
                 JoinKind::Inner | JoinKind::Left => one_value,
                 JoinKind::Right => other_value,
                 JoinKind::Full => {

@@ -1,5 +1,6 @@
 //! Queries: SELECT, VALUES, set operations and WITH, and the clauses that follow them.
 
+pub(super) mod asof_join;
 mod from;
 mod function_order;
 mod gap_fill;

@@ -115,11 +115,7 @@ impl Accumulator for FloatFrame {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let total = self.0.iter().copied().reduce(|sum, value| sum + value);
-        if total.is_some_and(|total| !total.is_finite()) {
-            self.0.iter().try_fold(0.0, add_checked)?;
-        }
-        Ok(ScalarValue::Float64(total))
+        Ok(ScalarValue::Float64(sum_floats(self.0.iter())?))
     }
 
     fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
@@ -133,6 +129,18 @@ impl Accumulator for FloatFrame {
     fn size(&self) -> usize {
         size_of::<Self>() + self.0.capacity() * size_of::<f64>()
     }
+}
+
+/// Adds values in their order; `None` if there are none.
+#[inline]
+pub fn sum_floats<'a>(
+    mut values: impl Iterator<Item = &'a f64> + Clone,
+) -> Result<Option<f64>, Error> {
+    let total = values.clone().copied().reduce(|sum, value| sum + value);
+    if total.is_some_and(|total| !total.is_finite()) {
+        values.try_fold(0.0, add_checked)?;
+    }
+    Ok(total)
 }
 
 fn add_checked(sum: f64, value: &f64) -> Result<f64, Error> {

@@ -41,6 +41,7 @@ use datafusion::{
 };
 pub(crate) use first_last::first_value::first_value_by;
 use first_last::first_value::first_value_udaf;
+pub use float_sum::sum_floats;
 use over_frames::over_frames;
 use own_function::{OwnFunction, all_definitions};
 pub use plan::plan_aggregate;

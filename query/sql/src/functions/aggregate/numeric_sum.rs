@@ -1,16 +1,13 @@
-//! Sums of numerics in binary form.
+//! Sums of numerics in binary form, or in that of a [short operand](crate::functions::short_operand).
 
 use std::iter::zip;
 
-use arrow::{
-    array::{ArrayRef, AsArray as _},
-    datatypes::DataType,
-};
+use arrow::{array::ArrayRef, datatypes::DataType};
 
 use super::{fold::wrong_arguments, group_states::GroupStates};
 use crate::{
     Error,
-    functions::Output as _,
+    functions::{Output as _, Value as _, number::values::NumericArray},
     pg_types::numeric::{Numeric, ShortNumeric},
 };
 
@@ -32,9 +29,24 @@ impl NumericSum {
         self.long.as_ref().map_or_else(|| Ok(short.clone()), |long| long.add(&short))
     }
 
+    /// Adds a value, of which `long` gives the general form.
+    #[inline]
+    fn add(
+        &mut self,
+        short: Option<ShortNumeric>,
+        long: impl FnOnce() -> Numeric,
+    ) -> Result<(), Error> {
+        self.has_values = true;
+        match short.and_then(|value| self.short.checked_add(value)) {
+            Some(short) => self.short = short,
+            None => self.add_long(&long())?,
+        }
+        Ok(())
+    }
+
     #[cold]
-    fn add_long(&mut self, wire: &[u8]) -> Result<(), Error> {
-        self.long = Some(Box::new(self.total()?.add(&Numeric::from_wire(wire)?)?));
+    fn add_long(&mut self, value: &Numeric) -> Result<(), Error> {
+        self.long = Some(Box::new(self.total()?.add(value)?));
         self.short = ShortNumeric::default();
         Ok(())
     }
@@ -53,16 +65,33 @@ impl GroupStates for NumericSums {
         self.0.resize(count, NumericSum::default());
     }
 
+    #[expect(clippy::indexing_slicing, reason = "groups are numbered below their count")]
     fn update(&mut self, arguments: &[ArrayRef], groups: &[usize]) -> Result<(), Error> {
-        let values = arguments.first().and_then(|column| column.as_binary_opt::<i64>());
-        for (wire, group) in zip(values.ok_or_else(wrong_arguments)?, groups) {
-            let Some(wire) = wire else { continue };
-            let sum = self.0.get_mut(*group).expect("groups are numbered below their count");
-            sum.has_values = true;
-            match ShortNumeric::from_wire(wire).and_then(|value| sum.short.checked_add(value)) {
-                Some(short) => sum.short = short,
-                None => sum.add_long(wire)?,
+        let column = arguments.first().ok_or_else(wrong_arguments)?;
+        let values = Numeric::open(column).ok_or_else(wrong_arguments)?;
+        let nulls = column.nulls();
+        // With few groups, plain sums of the batch come first. They cannot overflow.
+        if let NumericArray::Scaled(scaled) = values
+            && self.0.len() <= groups.len()
+        {
+            let mut totals = vec![None; self.0.len()];
+            for (value, group) in zip(scaled, groups) {
+                if let Some(value) = value {
+                    *totals[*group].get_or_insert(0) += i128::from(value);
+                }
             }
+            return zip(&mut self.0, totals)
+                .filter_map(|(sum, total)| Some((sum, total?)))
+                .try_for_each(|(sum, total)| {
+                    sum.add(ShortNumeric::new(total, scaled.scale().unsigned_abs().into()), || {
+                        Numeric::from_decimal(total, scaled.scale())
+                    })
+                });
+        }
+        for (row, group) in
+            groups.iter().enumerate().filter(|(row, _)| nulls.is_none_or(|own| own.is_valid(*row)))
+        {
+            self.0[*group].add(values.short(row), || Numeric::value(&values, row, false))?;
         }
         Ok(())
     }
@@ -83,7 +112,10 @@ impl GroupStates for NumericSums {
     }
 
     fn row_states(&self, arguments: &[ArrayRef]) -> Option<Vec<ArrayRef>> {
-        Some(arguments.to_vec())
+        arguments
+            .iter()
+            .all(|own| *own.data_type() == DataType::LargeBinary)
+            .then(|| arguments.to_vec())
     }
 
     fn size(&self) -> usize {
@@ -95,7 +127,7 @@ impl GroupStates for NumericSums {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::LargeBinaryArray;
+    use arrow::array::{AsArray as _, LargeBinaryArray};
     use proptest::{collection::vec, option, prelude::*};
 
     use super::*;

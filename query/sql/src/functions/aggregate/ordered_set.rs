@@ -155,6 +155,17 @@ impl CallPlanner<'_> {
         let present = Some(value.expr.clone().is_not_null());
         let mut arguments = self.request.arguments.clone();
         let name = self.request.procedure.name;
+        if name != "mode" && pg_type == PgType::FLOAT8 && !order.descending {
+            let values = self.collected(value, None, present)?;
+            let list = catalog().arrow_type(values.pg_type);
+            let expr = self.kernels.call(
+                "select_percentiles",
+                [&arguments[..], std::slice::from_ref(&values)].concat(),
+                list,
+            )?;
+            arguments.push(TypedExpr { expr, ..values });
+            return self.result_of(&format!("{name}_of_values"), arguments);
+        }
         if name == "mode" {
             let key = key.clone().ok_or_else(|| self.unsupported())?;
             let keys = TypedExpr { expr: key.clone(), pg_type: PgType::UNKNOWN };

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Kernels read no options.
-static OPTIONS: LazyLock<Arc<ConfigOptions>> = LazyLock::new(Arc::default);
+pub(super) static OPTIONS: LazyLock<Arc<ConfigOptions>> = LazyLock::new(Arc::default);
 
 /// Fuses nested calls of [short kernels](crate::functions::Function::short), and compares numerics without their keys.
 pub fn fuse_numeric_calls(expr: PhysicalExprRef) -> Result<Transformed<PhysicalExprRef>> {

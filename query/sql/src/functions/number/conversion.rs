@@ -50,11 +50,11 @@ pub(super) const NARROWING: &[Function] = &[
 
 pub(super) const NUMERIC: &[Function] = &[
     Function::new("int2_numeric", |args| args.unary(|value: i16| Ok(Numeric::from(value))))
-        .short(|args| args.short_unary(Some)),
+        .short(|args| args.scaled_unary(Some, Some)),
     Function::new("int4_numeric", |args| args.unary(|value: i32| Ok(Numeric::from(value))))
-        .short(|args| args.short_unary(Some)),
+        .short(|args| args.scaled_unary(Some, Some)),
     Function::new("int8_numeric", |args| args.unary(|value: i64| Ok(Numeric::from(value))))
-        .short(|args| args.short_unary(Some)),
+        .short(|args| args.scaled_unary(Some, Some)),
     Function::new("float4_numeric", |args| args.unary(Numeric::from_f32)),
     Function::new("float8_numeric", |args| args.unary(Numeric::from_f64)).short(|args| {
         let floats = args.reader::<f64>(0).ok()?;

@@ -1,5 +1,6 @@
 //! Operators and functions of numerics.
 
+use super::{scaled_columns::ScaledColumn, short_columns::SHORT_FORM};
 use crate::{
     functions::Function,
     pg_types::numeric::{Numeric, ShortNumeric},
@@ -7,18 +8,20 @@ use crate::{
 
 pub(super) const ARITHMETIC: &[Function] = &[
     Function::new("numeric_add", |args| args.binary(|a: Numeric, b: Numeric| a.add(&b)))
-        .short(|args| args.short_binary(ShortNumeric::checked_add)),
+        .short(|args| args.scaled_binary(ScaledColumn::add, ShortNumeric::checked_add)),
     Function::new("numeric_sub", |args| args.binary(|a: Numeric, b: Numeric| a.sub(&b)))
-        .short(|args| args.short_binary(ShortNumeric::checked_sub)),
+        .short(|args| args.scaled_binary(ScaledColumn::subtract, ShortNumeric::checked_sub)),
     Function::new("numeric_mul", |args| args.binary(|a: Numeric, b: Numeric| a.mul(&b)))
-        .short(|args| args.short_binary(ShortNumeric::checked_mul)),
+        .short(|args| args.scaled_binary(ScaledColumn::multiply, ShortNumeric::checked_mul)),
     Function::new("numeric_div", |args| args.binary(|a: Numeric, b: Numeric| a.div(&b)))
         .short(|args| args.short_binary(ShortNumeric::checked_div)),
     // Only fused calls use it, for `floor(a / b)`.
     Function::new("numeric_div_floor", |args| {
         args.binary(|a: Numeric, b: Numeric| a.div(&b)?.floor())
     })
-    .short(|args| args.short_binary(ShortNumeric::checked_div_floor)),
+    .short(|args| {
+        args.scaled_binary(ScaledColumn::divide_and_floor, ShortNumeric::checked_div_floor)
+    }),
     Function::new("numeric_mod", |args| args.binary(|a: Numeric, b: Numeric| a.rem(&b)))
         .short(|args| args.short_binary(ShortNumeric::checked_rem)),
     Function::new("numeric_div_trunc", |args| {
@@ -38,17 +41,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("numeric_ceil", |args| args.unary(|value: Numeric| value.ceil()))
         .short(|args| args.short_unary(|value| Some(value.negated().floor()?.negated()))),
     Function::new("numeric_floor", |args| args.unary(|value: Numeric| value.floor()))
-        .short(|args| args.short_unary(ShortNumeric::floor)),
+        .short(|args| args.scaled_unary(ScaledColumn::floor, ShortNumeric::floor)),
     Function::new("numeric_round", |args| {
         args.binary(|value: Numeric, scale: i32| value.round(scale))
     })
-    .short(|args| args.short_binary(|value, scale| value.round(scale.unscaled()))),
+    .short(|args| {
+        args.scaled_binary(ScaledColumn::round_to, |value, scale| value.round(scale.unscaled()))
+    }),
     Function::new("numeric_trunc", |args| {
         args.binary(|value: Numeric, scale: i32| value.trunc(scale))
     })
     .short(|args| args.short_binary(|value, scale| value.trunc(scale.unscaled()))),
     Function::new("round_numeric", |args| args.unary(|value: Numeric| value.round(0)))
-        .short(|args| args.short_unary(|value| value.round(0))),
+        .short(|args| args.scaled_unary(|all| all.round(0), |value| value.round(0))),
     Function::new("trunc_numeric", |args| args.unary(|value: Numeric| value.trunc(0)))
         .short(|args| args.short_unary(|value| value.trunc(0))),
     Function::new("numeric_sqrt", |args| args.unary(|value: Numeric| value.sqrt())),
@@ -73,7 +78,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     Function::new("numeric_trim_scale", |args| args.unary(|value: Numeric| value.trim_scale())),
     Function::new("numeric_key", |args| args.unary(|value: Numeric| Ok(value.key())))
-        .short(|args| args.short_unary(Some)),
+        // A short operand asks for the number itself.
+        .short(|args| {
+            if *args.result_type() == SHORT_FORM {
+                args.array(0).ok()
+            } else {
+                args.short_unary(Some)
+            }
+        }),
 ];
 
 fn log10(value: Numeric) -> Result<Numeric, crate::Error> {

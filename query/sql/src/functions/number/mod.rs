@@ -8,13 +8,14 @@ mod integer;
 mod mathematics;
 mod picture;
 mod picture_writer;
+pub(super) mod scaled_columns;
 mod series;
 pub(super) mod short_columns;
 mod size;
 mod to_char;
 mod to_number;
 mod trigonometry;
-mod values;
+pub(super) mod values;
 mod width_bucket;
 
 use super::Function;

@@ -12,11 +12,12 @@ use arrow::{
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
 
+use super::scaled_columns::ScaledColumn;
 use crate::{functions::Arguments, pg_types::numeric::ShortNumeric};
 
 /// Type of the arrays with the bits of short numerics, which one kernel passes to the next within a
 /// [fused call](crate::functions::fused_calls). No column has this precision. A kernel that is asked for this type may also return
-/// the binary form.
+/// a [`ScaledColumn`] or the binary form.
 pub(in crate::functions) const SHORT_FORM: DataType = DataType::Decimal128(0, 0);
 
 /// The values of an argument.
@@ -43,6 +44,16 @@ impl ShortColumn {
                 let values = array.as_binary::<i64>();
                 let bits = |row| Some(ShortNumeric::from_wire(values.value(row))?.to_bits());
                 all_present((0..array.len()).map(bits), array.nulls())?.into()
+            }
+            DataType::Decimal64(..) => {
+                let ScaledColumn { values, scale } = ScaledColumn::of(array)?;
+                all_present(
+                    values
+                        .iter()
+                        .map(|value| Some(ShortNumeric::new((*value).into(), scale)?.to_bits())),
+                    None,
+                )?
+                .into()
             }
             DataType::Int16 => integers::<Int16Type>(array),
             DataType::Int32 => integers::<Int32Type>(array),
@@ -83,9 +94,16 @@ impl Arguments {
     /// Builds the result from a value for each row, which is ignored if an argument is NULL.
     pub(in crate::functions) fn short_rows<R: ShortOutput>(
         &self,
-        value: impl FnMut(usize) -> Option<R>,
+        mut value: impl FnMut(usize) -> Option<R>,
     ) -> Option<ArrayRef> {
         let nulls = self.nulls();
+        if *self.result_type() == SHORT_FORM
+            && self.rows() > 1
+            && let Some(scaled) =
+                ScaledColumn::collect(self.rows(), nulls.as_ref(), |row| value(row)?.into_numeric())
+        {
+            return Some(scaled.into_array(nulls));
+        }
         let values = all_present((0..self.rows()).map(value), nulls.as_ref())?;
         R::array(values, nulls, self.result_type())
     }
@@ -111,11 +129,21 @@ impl Arguments {
 
 /// A value that short kernels return.
 pub(in crate::functions) trait ShortOutput: Default {
+    #[inline]
+    fn into_numeric(self) -> Option<ShortNumeric> {
+        None
+    }
+
     /// Returns the values as an array of the type `result`; `None` if one does not fit.
     fn array(values: Vec<Self>, nulls: Option<NullBuffer>, result: &DataType) -> Option<ArrayRef>;
 }
 
 impl ShortOutput for ShortNumeric {
+    #[inline]
+    fn into_numeric(self) -> Option<Self> {
+        Some(self)
+    }
+
     fn array(values: Vec<Self>, nulls: Option<NullBuffer>, result: &DataType) -> Option<ArrayRef> {
         let numbers = match *result {
             // A single value may become a constant, which must have a real type.

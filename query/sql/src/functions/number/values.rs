@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, Decimal128Array, LargeBinaryArray, LargeBinaryBuilder},
+    array::{
+        Array, ArrayRef, AsArray, Decimal64Array, Decimal128Array, LargeBinaryArray,
+        LargeBinaryBuilder,
+    },
     datatypes::DataType,
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
@@ -26,6 +29,26 @@ pub enum NumericArray<'a> {
     Trimmed(&'a Decimal128Array, i8),
     /// The results of an earlier kernel in a fused call.
     Short(&'a Decimal128Array),
+    /// The same if they share one scale.
+    Scaled(&'a Decimal64Array),
+}
+
+impl NumericArray<'_> {
+    /// Returns the value of a row that is not NULL, if it is short.
+    #[inline]
+    pub(in crate::functions) fn short(&self, row: usize) -> Option<ShortNumeric> {
+        match self {
+            Self::Wire(array) => ShortNumeric::from_wire(array.value(row)),
+            Self::Short(array) => Some(ShortNumeric::from_bits(array.value(row))),
+            Self::Scaled(array) => {
+                ShortNumeric::new(array.value(row).into(), array.scale().try_into().ok()?)
+            }
+            Self::Decimal(array, scale) => {
+                ShortNumeric::new(array.value(row), (*scale).try_into().ok()?)
+            }
+            Self::Trimmed(..) => None,
+        }
+    }
 }
 
 impl<'a> Value<'a> for Numeric {
@@ -34,6 +57,7 @@ impl<'a> Value<'a> for Numeric {
     fn open(array: &'a dyn Array) -> Option<Self::Array> {
         match array.data_type() {
             DataType::LargeBinary => array.as_binary_opt().map(NumericArray::Wire),
+            DataType::Decimal64(..) => array.as_primitive_opt().map(NumericArray::Scaled),
             &SHORT_FORM => array.as_primitive_opt().map(NumericArray::Short),
             DataType::Decimal128(precision, scale) => {
                 let default = (*precision, *scale) == NUMERIC_DEFAULT;
@@ -52,6 +76,9 @@ impl<'a> Value<'a> for Numeric {
             _ if null => return Self::ZERO,
             NumericArray::Wire(array) => Self::from_wire(array.value(row)),
             NumericArray::Short(array) => return ShortNumeric::from_bits(array.value(row)).into(),
+            NumericArray::Scaled(array) => {
+                return Self::from_decimal(array.value(row).into(), array.scale());
+            }
             NumericArray::Decimal(array, scale) => {
                 return Self::from_decimal(array.value(row), *scale);
             }

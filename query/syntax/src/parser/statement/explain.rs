@@ -16,6 +16,8 @@ pub struct ExplainOptions {
     pub analyze: bool,
     /// True to show the executor's own operators.
     pub verbose: bool,
+    /// True to show the estimated rows of each step.
+    pub costs: bool,
     /// True to show the time of each step that has run.
     pub timing: bool,
     /// True to add the times of planning and execution.
@@ -43,8 +45,14 @@ impl ExplainOptions {
             return Err(Error::unsupported(format_args!("EXPLAIN in format {format}")));
         }
         let format = ExplainFormat::Text;
-        let mut read =
-            Self { analyze: *analyze, verbose: *verbose, timing: true, summary: false, format };
+        let mut read = Self {
+            analyze: *analyze,
+            verbose: *verbose,
+            costs: true,
+            timing: true,
+            summary: false,
+            format,
+        };
         let mut summary = None;
         for UtilityOption { name, arg } in options.iter().flatten() {
             let value = arg.as_ref().map(|value| value.to_string().to_ascii_lowercase());
@@ -55,7 +63,8 @@ impl ExplainOptions {
                 "verbose" => read.verbose = on,
                 "timing" => read.timing = on,
                 "summary" => summary = Some(on),
-                "costs" | "buffers" | "settings" | "wal" => {}
+                "costs" => read.costs = on,
+                "buffers" | "settings" | "wal" => {}
                 "format" => read.format = ExplainFormat::parse(value.unwrap_or_default())?,
                 other => {
                     let message = format_args!("unrecognized EXPLAIN option \"{other}\"");

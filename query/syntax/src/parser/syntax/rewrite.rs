@@ -21,6 +21,7 @@
 //! | `WHERE CURRENT OF c` | `WHERE "" = c` |
 //! | `VACUUM (FULL, ANALYZE) t` | `VACUUM ANALYZE t`; the other options have no effect |
 
+pub(super) mod asof_join;
 mod locking_words;
 mod optional_words;
 mod table_sample;
@@ -149,6 +150,7 @@ impl Rewrite<'_> {
             Keyword::CURRENT if self.is_current_of(at) => {
                 self.replace(at..at + 2, vec![Token::make_word("", Some('"')), Token::Eq]);
             }
+            Keyword::ASOF => self.asof_join(at),
             Keyword::ONLY => self.only(at),
             Keyword::CONFLICT => self.conflict_target(at),
             Keyword::UNIQUE => return self.unique_column(at),

@@ -66,8 +66,10 @@ impl ShortNumeric {
         self.0 >> u8::BITS
     }
 
+    /// Returns the number of decimal places.
     #[inline]
-    const fn scale(self) -> u32 {
+    #[must_use]
+    pub const fn scale(self) -> u32 {
         self.0 as u8 as u32
     }
 

@@ -6,13 +6,11 @@ use datafusion::{
     common::{JoinSide, JoinType},
     physical_plan::{
         ExecutionPlan,
-        joins::{
-            CrossJoinExec, NestedLoopJoinExec, SortMergeJoinExec,
-            utils::{ColumnIndex, JoinFilter, JoinOnRef, build_join_schema},
-        },
+        joins::utils::{ColumnIndex, build_join_schema},
     },
 };
-use hypertide_planner::rules::find_hash_join;
+use hypertide_distributed::AsofJoinExec;
+use hypertide_planner::rules::JoinParts;
 use hypertide_sql::pg_types::text_output::TextStyle;
 
 use super::{
@@ -21,57 +19,25 @@ use super::{
     sql_text::{InputColumns, SqlText},
 };
 
-/// The parts that all join operators have.
-struct JoinParts<'a> {
-    method: &'static str,
-    kind: JoinType,
-    keys: JoinOnRef<'a>,
-    filter: Option<&'a JoinFilter>,
-    projection: Option<&'a [usize]>,
-}
-
-impl<'a> JoinParts<'a> {
-    fn of(plan: &'a Arc<dyn ExecutionPlan>) -> Option<Self> {
-        let cross = Self {
-            method: "Nested Loop",
-            kind: JoinType::Inner,
-            keys: &[],
-            filter: None,
-            projection: None,
-        };
-        Some(if let Some(join) = find_hash_join(plan) {
-            Self {
-                method: "Hash Join",
-                kind: *join.join_type(),
-                keys: join.on(),
-                filter: join.filter(),
-                projection: join.projection.as_deref(),
-            }
-        } else if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>() {
-            Self {
-                method: "Merge Join",
-                kind: join.join_type(),
-                keys: join.on(),
-                filter: join.filter().as_ref(),
-                projection: join.projection.as_deref(),
-            }
-        } else if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() {
-            let projection = join.projection().as_deref();
-            Self { kind: *join.join_type(), filter: join.filter(), projection, ..cross }
-        } else {
-            plan.is::<CrossJoinExec>().then_some(cross)?
-        })
-    }
-}
-
 /// Describes a join of inputs with these columns; `None` for another operator.
 pub(super) fn describe_join(
     plan: &Arc<dyn ExecutionPlan>,
     sides: &[Vec<SqlText>],
     style: TextStyle,
 ) -> Option<DescribedStep> {
-    let join = JoinParts::of(plan)?;
     let [left, right] = sides else { return None };
+    if let Some(AsofJoinExec { condition, .. }) = plan.downcast_ref() {
+        let compare =
+            |[a, b]: [usize; 2], operator| Some(left.get(a)?.binary(operator, right.get(b)?));
+        let keys = condition.keys.iter().filter_map(|key| compare(*key, "="));
+        let all = keys.chain(compare(condition.time, condition.direction.operator()));
+        return Some((
+            PlanNode::new("Asof Join")
+                .with_text("Join Cond", all.reduce(|all, next| all.binary("AND", &next))),
+            sides.concat(),
+        ));
+    }
+    let join = JoinParts::of(plan)?;
     let pick = |indices: &[ColumnIndex]| -> Option<Vec<SqlText>> {
         let column = |column: &ColumnIndex| match column.side {
             JoinSide::Left => left.get(column.index).cloned(),

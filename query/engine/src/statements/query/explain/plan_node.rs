@@ -11,6 +11,7 @@ pub(super) struct PlanNode {
     /// Labels with a text, a number or a list of texts.
     pub(super) properties: Vec<(&'static str, Value)>,
     pub(super) chunks: Option<ChunkReads>,
+    pub(super) estimated_rows: Option<u64>,
     pub(super) rows: Option<u64>,
     pub(super) time_ms: Option<f64>,
     pub(super) inputs: Vec<PlanNode>,
@@ -65,6 +66,7 @@ impl PlanNode {
         let mut title = format!("{lead}{}", self.kind);
         title.extend(self.table.iter().map(|table| format!(" on {table}")));
         title.extend(self.chunks.iter().map(|chunks| format!(": {}", chunks.summarize())));
+        title.extend(self.estimated_rows.map(|rows| format!("  (estimate={rows})")));
         let rows = self.rows.map(|rows| format!("rows={rows}"));
         let time = self.time_ms.map(|time| format!("time={time:.3} ms"));
         let figures: Vec<String> = rows.into_iter().chain(time).collect();
@@ -93,6 +95,7 @@ impl PlanNode {
             ("Details", self.details().join("; ").into()),
         ]);
         fields.extend(self.table.iter().map(|table| ("Relation Name", json!(table))));
+        fields.extend(self.estimated_rows.map(|rows| ("Plan Rows", json!(rows))));
         fields.extend(self.rows.map(|rows| ("Actual Rows", json!(rows))));
         fields.extend(self.rows.map(|_| ("Actual Loops", json!(1))));
         fields.extend(self.time_ms.map(|time| ("Actual Time", json!(time))));

@@ -16,6 +16,7 @@ use datafusion::physical_plan::{
 };
 use hypertide_distributed::{ChunkScanExec, RemoteFragmentExec, TimeMergeExec};
 use hypertide_meta::catalog::Catalog;
+use hypertide_planner::rules::RowEstimator;
 use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
 
 use super::{
@@ -44,6 +45,7 @@ pub(super) struct PlanReader<'a> {
     scans: BTreeMap<String, usize>,
     /// Texts of the columns that projections and recursions have named so far, for the scans of their rows.
     computed: BTreeMap<String, SqlText>,
+    estimator: Option<RowEstimator>,
 }
 
 impl<'a> PlanReader<'a> {
@@ -52,13 +54,43 @@ impl<'a> PlanReader<'a> {
         catalog: &'a Catalog,
         style: TextStyle,
         shown: ShownFigures,
+        has_estimates: bool,
     ) -> DescribedStep {
+        let estimator = has_estimates.then(RowEstimator::default);
         let qualifies = count_scans(plan) > 1;
-        Self { catalog, style, qualifies, scans: BTreeMap::new(), computed: BTreeMap::new() }
-            .read(plan, shown)
+        Self {
+            catalog,
+            style,
+            qualifies,
+            scans: BTreeMap::new(),
+            computed: BTreeMap::new(),
+            estimator,
+        }
+        .read(plan, shown)
     }
 
     fn read(&mut self, plan: &Arc<dyn ExecutionPlan>, shown: ShownFigures) -> DescribedStep {
+        let (mut node, columns) = self.read_step(plan, shown);
+        node.estimated_rows =
+            self.estimator.as_mut().map(|own| own.estimate(plan).rows.round() as u64);
+        (node, columns)
+    }
+
+    fn read_step(&mut self, plan: &Arc<dyn ExecutionPlan>, shown: ShownFigures) -> DescribedStep {
+        // These do the work of the operator below them.
+        if let ("MovingSumsExec" | "RangeJoinExec", [described]) =
+            (plan.name(), &plan.children()[..])
+        {
+            let (mut node, columns) = self.read(described, shown);
+            if plan.name() == "RangeJoinExec" {
+                node.kind = "Range Join".to_owned();
+            }
+            // The other operator has run if it has counted rows.
+            return (
+                if node.rows.is_some() { node } else { with_figures(node, plan, shown) },
+                columns,
+            );
+        }
         if let Some(remote) = plan.downcast_ref::<RemoteFragmentExec>() {
             // This copy of the fragment never runs.
             let (fragment, columns) = self.read(remote.inner(), ShownFigures::None);

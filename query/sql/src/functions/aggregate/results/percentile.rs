@@ -1,9 +1,9 @@
 //! Percentiles and the most frequent value of sorted lists.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, ListArray, UInt64Array, make_comparator},
+    array::{Array, ArrayRef, AsArray, Float64Array, ListArray, UInt64Array, make_comparator},
     buffer::{NullBuffer, OffsetBuffer},
     compute::{SortOptions, take},
     datatypes::{DataType, Float64Type},
@@ -24,6 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     })
     .takes_null(),
     Function::new("percentile_disc_of_values", discrete).takes_null(),
+    Function::new("select_percentiles", select_percentiles).takes_null(),
     Function::new("mode_of_values", mode),
 ];
 
@@ -93,6 +94,41 @@ fn list(array: &ArrayRef) -> Result<&ListArray, Error> {
     array.as_list_opt::<i32>().ok_or_else(|| Error::of("XX000", "a kernel expects a list"))
 }
 
+/// Returns lists of floats that are sorted only so far that the values near the places of the fractions are right.
+#[expect(clippy::indexing_slicing, reason = "the places lie within the lists")]
+fn select_percentiles(args: &Arguments) -> Result<ArrayRef, Error> {
+    let lists = args.array(1)?;
+    let lists = list(&lists)?;
+    let mut values = lists.values().as_primitive::<Float64Type>().values().to_vec();
+    // A NaN with a sign would come first.
+    values.iter_mut().filter(|value| value.is_nan()).for_each(|value| *value = f64::NAN);
+    let asked: Vec<_> = Percentiles::read(args, lists)?.asked.into_iter().flatten().collect();
+    for of_list in asked.chunk_by(|a, b| a.1 == b.1) {
+        let own = &mut values[of_list[0].1.clone()];
+        let places = of_list.iter().flat_map(|(fraction, _)| {
+            let place = fraction * (own.len() - 1) as f64;
+            [place.floor() as usize, place.ceil() as usize, discrete_place(*fraction, own.len())]
+        });
+        let places = Vec::from_iter(places.collect::<BTreeSet<_>>());
+        select_places(own, 0, &places);
+    }
+    let (field, offsets, _, nulls) = lists.clone().into_parts();
+    Ok(Arc::new(ListArray::try_new(field, offsets, Arc::new(Float64Array::from(values)), nulls)?))
+}
+
+/// Puts the values at ascending places that a sort would put there. The first value has the place `first`.
+fn select_places(values: &mut [f64], first: usize, places: &[usize]) {
+    if let (before, [place, after @ ..]) = places.split_at(places.len() / 2) {
+        let (lower, _, upper) = values.select_nth_unstable_by(place - first, f64::total_cmp);
+        select_places(lower, first, before);
+        select_places(upper, place + 1, after);
+    }
+}
+
+fn discrete_place(fraction: f64, count: usize) -> usize {
+    ((fraction * count as f64).ceil() as usize).saturating_sub(1)
+}
+
 /// Returns values that lie between two others, if no value has exactly the place of the fraction.
 fn continuous<T: for<'a> Value<'a> + Output>(
     args: &Arguments,
@@ -129,8 +165,7 @@ fn discrete(args: &Arguments) -> Result<ArrayRef, Error> {
     let percentiles = Percentiles::read(args, values)?;
     let places = percentiles.asked.iter().map(|asked| {
         let (fraction, own) = asked.as_ref()?;
-        let place = (fraction * own.len() as f64).ceil() as usize;
-        Some((own.start + place.saturating_sub(1)) as u64)
+        Some((own.start + discrete_place(*fraction, own.len())) as u64)
     });
     let results = take(values.values(), &UInt64Array::from_iter(places), None)?;
     percentiles.finish(results, args.result_type())

@@ -46,6 +46,22 @@ fn columns() -> impl Strategy<Value = ArrayRef> {
     })
 }
 
+/// Many of the values lie next to a half, a whole number or a power of two.
+fn scaled_columns() -> impl Strategy<Value = ArrayRef> {
+    let unscaled = prop_oneof![
+        (any::<i64>(), 0..64_u32).prop_map(|(bits, shift)| i128::from(bits >> shift)),
+        (-20..20_i128, 0..17_u32, -1..2_i128)
+            .prop_map(|(n, zeros, off)| n * 5 * 10_i128.pow(zeros) + off),
+        (-1..2_i128, 50..65_u32, -2..3_i128).prop_map(|(sign, bits, off)| (sign << bits) + off),
+    ];
+    (vec(option::weighted(0.8, unscaled), ROWS), prop_oneof![0..4_i8, 0..20_i8]).prop_map(
+        |(values, scale)| {
+            Arc::new(Decimal128Array::from(values).with_precision_and_scale(30, scale).unwrap())
+                as ArrayRef
+        },
+    )
+}
+
 fn arguments(arrays: &[ArrayRef], result: &DataType) -> Arguments {
     let rows = arrays.iter().map(|array| array.len()).max().unwrap();
     let arrays = arrays.iter().map(|array| (Arc::clone(array), array.len() == 1));
@@ -76,6 +92,20 @@ proptest! {
                 names.split(' ').for_each(|name| _ = compare(name, &arrays[..*count], result));
             }
         }
+    }
+
+    #[test]
+    fn columns_of_one_scale_agree(a in scaled_columns(), b in scaled_columns(), is_constant: bool, scale in 0..20_i32) {
+        let arrays = [Arc::clone(&a), if is_constant { b.slice(1, 1) } else { b }];
+        for (names, count, _) in OF_NUMERICS.iter().filter(|(.., result)| *result == WIRE) {
+            for name in names.split(' ').filter(|name| compare(name, &arrays[..*count], &WIRE)) {
+                let function = find_function(name).unwrap();
+                let passed = function.compute(&arguments(&arrays[..*count], &SHORT_FORM)).unwrap();
+                let written = find_function("numeric_uplus").unwrap().compute(&arguments(&[passed], &WIRE)).unwrap();
+                prop_assert_eq!(&written, &(function.kernel)(&arguments(&arrays[..*count], &WIRE)).unwrap());
+            }
+        }
+        compare("numeric_round", &[a, Arc::new(Int32Array::from(vec![scale]))], &WIRE);
     }
 
     #[test]

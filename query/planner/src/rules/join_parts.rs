@@ -1,0 +1,166 @@
+//! The parts that DataFusion's join operators have in common, and the bounds in their filters.
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::{
+        JoinSide, JoinType, NullEquality,
+        tree_node::{Transformed, TreeNode as _},
+    },
+    logical_expr::Operator,
+    physical_expr::{
+        PhysicalExprRef, ScalarFunctionExpr,
+        expressions::{BinaryExpr, CastExpr, Column},
+        split_conjunction,
+    },
+    physical_plan::joins::{
+        CrossJoinExec, NestedLoopJoinExec, PartitionMode, SortMergeJoinExec,
+        utils::{JoinFilter, JoinOnRef},
+    },
+};
+use hypertide_distributed::{KeyMatch, is_countable};
+use hypertide_sql::functions::KERNEL_PREFIX;
+
+use super::{Plan, prepare_expression, spilling_join::find_hash_join};
+
+/// A join of any method.
+pub struct JoinParts<'a> {
+    /// PostgreSQL's name.
+    pub method: &'static str,
+    pub kind: JoinType,
+    pub sides: [&'a Plan; 2],
+    pub keys: JoinOnRef<'a>,
+    pub filter: Option<&'a JoinFilter>,
+    pub projection: Option<&'a [usize]>,
+    /// True if it reads its whole first side as one partition before the other, and NULLs have no partners.
+    pub(super) reads_first_side: bool,
+}
+
+/// A comparison that all pairs of a join pass.
+pub(super) struct JoinComparison {
+    pub(super) probe: PhysicalExprRef,
+    pub(super) matching: KeyMatch,
+    pub(super) build: PhysicalExprRef,
+}
+
+/// An integer or a time of the probe side that lies between two of the build side in all pairs.
+#[derive(Clone)]
+pub(super) struct JoinRange {
+    pub(super) value: PhysicalExprRef,
+    pub(super) bounds: [PhysicalExprRef; 2],
+}
+
+impl<'a> JoinParts<'a> {
+    /// Returns `None` for another operator.
+    pub fn of(plan: &'a Plan) -> Option<Self> {
+        let sides = plan.children().try_into().ok()?;
+        let cross = Self {
+            method: "Nested Loop",
+            kind: JoinType::Inner,
+            sides,
+            keys: &[],
+            filter: None,
+            projection: None,
+            reads_first_side: true,
+        };
+        Some(if let Some(join) = find_hash_join(plan) {
+            Self {
+                method: "Hash Join",
+                kind: *join.join_type(),
+                sides,
+                keys: join.on(),
+                filter: join.filter(),
+                projection: join.projection.as_deref(),
+                reads_first_side: *join.partition_mode() == PartitionMode::CollectLeft
+                    && join.null_equality() == NullEquality::NullEqualsNothing
+                    && !join.null_aware,
+            }
+        } else if let Some(join) = plan.downcast_ref::<SortMergeJoinExec>() {
+            Self {
+                method: "Merge Join",
+                kind: join.join_type(),
+                sides,
+                keys: join.on(),
+                filter: join.filter().as_ref(),
+                projection: join.projection.as_deref(),
+                reads_first_side: false,
+            }
+        } else if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() {
+            let projection = join.projection().as_deref();
+            Self { kind: *join.join_type(), filter: join.filter(), projection, ..cross }
+        } else {
+            plan.is::<CrossJoinExec>().then_some(cross)?
+        })
+    }
+
+    /// Returns `probe < build` and its kin in the filter, if this side is the build side.
+    pub(super) fn bounds(&self, build: JoinSide) -> Vec<JoinComparison> {
+        let conditions =
+            self.filter.into_iter().flat_map(|own| split_conjunction(own.expression()));
+        conditions.filter_map(|own| self.bound_of(own, build)).collect()
+    }
+
+    /// Returns the range that a row of this side has for its partners.
+    pub(super) fn range(&self, build: JoinSide) -> Option<JoinRange> {
+        let bounds = self.bounds(build);
+        let schema = self.side(build.negate()).schema();
+        let is_plain = |key: &PhysicalExprRef| {
+            key.data_type(&self.sides[0].schema())
+                .is_ok_and(|own| !own.is_nested() && !own.is_floating())
+        };
+        self.keys.iter().all(|(key, _)| is_plain(key)).then_some(())?;
+        bounds.iter().filter(|own| own.matching == KeyMatch::AtLeast).find_map(|lower| {
+            let upper = bounds
+                .iter()
+                .find(|own| own.matching == KeyMatch::AtMost && own.probe.eq(&lower.probe))?;
+            // Another expression could fail for a row without a partner.
+            let column = lower.probe.downcast_ref().map_or(&lower.probe, CastExpr::expr);
+            let fits = column.is::<Column>() && is_countable(&lower.probe.data_type(&schema).ok()?);
+            fits.then(|| JoinRange {
+                value: Arc::clone(&lower.probe),
+                bounds: [&lower.build, &upper.build].map(Arc::clone),
+            })
+        })
+    }
+
+    fn side(&self, side: JoinSide) -> &Plan {
+        if side == JoinSide::Left { self.sides[0] } else { self.sides[1] }
+    }
+
+    fn bound_of(&self, condition: &PhysicalExprRef, side: JoinSide) -> Option<JoinComparison> {
+        let comparison = condition.downcast_ref::<BinaryExpr>()?;
+        let (lower, upper) = match comparison.op() {
+            Operator::Lt | Operator::LtEq => (comparison.left(), comparison.right()),
+            Operator::Gt | Operator::GtEq => (comparison.right(), comparison.left()),
+            _ => return None,
+        };
+        let sides = [(upper, KeyMatch::AtLeast, lower), (lower, KeyMatch::AtMost, upper)];
+        sides.into_iter().find_map(|(probe, matching, build)| {
+            let probe = self.over_side(probe, side.negate())?;
+            let build =
+                prepare_expression(&self.over_side(build, side)?, &self.side(side).schema())
+                    .ok()?
+                    .data;
+            Some(JoinComparison { probe, matching, build })
+        })
+    }
+
+    /// Returns a part of the filter as an expression over one input; `None` if it reads the other, or if anybody could tell
+    /// that it is computed once more.
+    fn over_side(&self, expr: &PhysicalExprRef, side: JoinSide) -> Option<PhysicalExprRef> {
+        let sources = self.filter?.column_indices();
+        let mut fits = true;
+        let moved = Arc::clone(expr).transform_up(|part| {
+            let call = part.downcast_ref::<ScalarFunctionExpr>();
+            fits &= !part.is_volatile_node()
+                && call.is_none_or(|call| call.name().starts_with(KERNEL_PREFIX));
+            let Some(column) = part.downcast_ref::<Column>() else {
+                return Ok(Transformed::no(part));
+            };
+            let source = sources.get(column.index()).expect("each column has a source");
+            fits &= source.side == side;
+            Ok(Transformed::yes(Arc::new(Column::new(column.name(), source.index)) as _))
+        });
+        fits.then_some(moved.ok()?.data)
+    }
+}
