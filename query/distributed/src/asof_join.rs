@@ -21,11 +21,13 @@ use datafusion::{
     },
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
+        empty::EmptyExec,
         execution_plan::{Boundedness, EmissionType},
         joins::utils::build_join_schema,
         metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet, RecordOutput as _},
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
         stream::RecordBatchStreamAdapter,
+        union::UnionExec,
     },
 };
 use futures::{TryStreamExt as _, stream};
@@ -129,8 +131,13 @@ impl AsofJoinExec {
                 next: 0,
             })
         };
+        // The scan of the second side may wait for the end of the first, which a sort of rows in a known order would not read.
+        let unordered = UnionExec::try_new(vec![
+            Arc::clone(&self.sides[0]),
+            Arc::new(EmptyExec::new(self.sides[0].schema())),
+        ])?;
         Ok(AsofMerge {
-            left: sorted(&self.sides[0], of_left)?,
+            left: sorted(&unordered, of_left)?,
             right: sorted(&self.sides[1], of_right)?,
             passed: None,
             is_strict: direction.is_strict,

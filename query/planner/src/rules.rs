@@ -4,8 +4,7 @@
 //! partial and which final, and which sorts have a limit.
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
-//! makes them. A data node applies [`look_up_expressions`], [`filter_texts_in_scans`], [`filter_by_join_keys`], [`merge_stored_partials`],
-//! [`group_by_ids`], [`yield_in_joins()`], [`aggregate_in_one_step`], [`prepare_expressions()`] and [`group_by_runs()`] to its fragments.
+//! makes them. A data node applies further rules to its fragments, in `data_node/preparation.rs`.
 //! [`keep_source_order`] is for plans of INSERT only.
 //! [`spill_joins`] is the last step on both kinds of nodes.
 
@@ -29,6 +28,7 @@ mod short_circuit;
 mod single_rows;
 mod source_order;
 mod spilling_join;
+mod stored_numerics;
 mod yield_in_joins;
 
 use std::sync::Arc;
@@ -65,6 +65,7 @@ pub use single_rows::copy_row;
 pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;
 pub(crate) use spilling_join::{JoinSpilling, search_ranges, spill_joins};
+pub(crate) use stored_numerics::keep_stored_numerics;
 pub(crate) use yield_in_joins::yield_in_joins;
 
 /// A rule of the physical optimizer.

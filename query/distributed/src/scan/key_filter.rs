@@ -31,7 +31,7 @@ use hypertide_proto::{
 use tokio::sync::SetOnce;
 
 use super::series_ranges::{RangeCollector, SeriesRanges};
-use crate::{AsofDirection, is_countable, run_aggregate::evaluate, scalar::value_of};
+use crate::{NearestRows, is_countable, run_aggregate::evaluate, scalar::value_of};
 
 /// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
 const LISTED_KEYS_MAX: usize = 64;
@@ -88,7 +88,7 @@ impl KeyFilter {
     pub fn of_ranges(
         keys: &[&Column],
         time: &Column,
-        nearest: Option<AsofDirection>,
+        nearest: Option<NearestRows>,
     ) -> Option<Self> {
         let stored = |column: &&Column| column.stored_name().to_owned();
         let blank = SeriesRanges {

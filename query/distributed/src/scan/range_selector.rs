@@ -6,7 +6,7 @@
 //!             nearest   range          nearest   range
 //! ```
 //!
-//! If a slot has no row before its range, the nearest one is among those of the slot before.
+//! If a slot has too few rows before its range, the others are among those of the slots before.
 
 use std::{iter::zip, sync::Arc};
 
@@ -43,8 +43,23 @@ struct RangeSlot {
     needed_from: i64,
     first: i64,
     last: i64,
-    /// The nearest row, if it is in the current batch.
-    row: Option<u32>,
+    /// The points of the nearest rows so far, the greatest first.
+    nearest: Vec<i64>,
+}
+
+impl RangeSlot {
+    /// Notes a row that is not before `needed_from`.
+    fn offer(&mut self, point: i64, count: usize) {
+        if count == 1 {
+            self.needed_from = point;
+            return;
+        }
+        self.nearest.truncate(count.saturating_sub(1));
+        self.nearest.insert(self.nearest.partition_point(|own| *own >= point), point);
+        if let Some(last) = self.nearest.last().filter(|_| self.nearest.len() == count) {
+            self.needed_from = *last;
+        }
+    }
 }
 
 impl RangeSelector {
@@ -76,7 +91,7 @@ impl RangeSelector {
                 needed_from: if ranges.nearest.is_some() { start } else { first },
                 first,
                 last,
-                row: None,
+                nearest: Vec::new(),
             });
             series.push((own.key.first().cloned(), slots.collect()));
         }
@@ -130,7 +145,7 @@ impl RangeSelector {
         let numbers = self.index.find(&keys, rows.num_rows())?;
         let mut kept = BooleanBufferBuilder::new(rows.num_rows());
         kept.append_n(rows.num_rows(), false);
-        let mut improved = Vec::new();
+        let mut offered = Vec::new();
         // The series and the points of the slot of the row before, which mostly has this row too.
         let (mut current, mut at) = ((u32::MAX, 0, 0), 0);
         for (row, pair) in zip(numbers, &as_integers(rows.column(self.time))?).enumerate() {
@@ -145,21 +160,17 @@ impl RangeSelector {
             let Some(slot) = slots.get_mut(at).filter(|slot| point >= slot.needed_from) else {
                 continue;
             };
-            if self.ranges.nearest.is_none() || point > slot.first {
+            let Some(nearest) = self.ranges.nearest.filter(|_| point <= slot.first) else {
                 kept.set_bit(row, true);
-            } else if eligible.is_none_or(|eligible| eligible.is_valid(row) && eligible.value(row))
-            {
-                slot.needed_from = point.saturating_add(1);
-                if slot.row.replace(row as u32).is_none() {
-                    improved.push((number as usize, at));
-                }
+                continue;
+            };
+            if eligible.is_none_or(|eligible| eligible.is_valid(row) && eligible.value(row)) {
+                slot.offer(point, nearest.count);
+                offered.push((row, number as usize, at, point));
             }
         }
-        for (number, at) in improved {
-            kept.set_bit(
-                self.series[number].1[at].row.take().expect("it has improved") as usize,
-                true,
-            );
+        for (row, number, at, point) in offered {
+            kept.set_bit(row, point >= self.series[number].1[at].needed_from);
         }
         Ok(kept.finish())
     }

@@ -345,8 +345,10 @@ impl Reader {
             )?);
         }
         let mut columns = batch.columns().to_vec();
-        for (values, column) in columns.iter_mut().zip(&self.spec.columns) {
-            if !column.column_type.is_stored_as_is() || column.stored_precision.is_some() {
+        for (at, (values, column)) in columns.iter_mut().zip(&self.spec.columns).enumerate() {
+            let differs =
+                !column.column_type.is_stored_as_is() || column.stored_precision.is_some();
+            if differs && !self.spec.unconverted.contains(&at) {
                 *values = from_stored(values, &column.column_type.to_arrow())?;
             }
         }

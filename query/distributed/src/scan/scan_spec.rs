@@ -75,6 +75,9 @@ pub struct ScanSpec {
     /// back. Set by the data node.
     #[serde(skip)]
     pub ids: BTreeSet<usize>,
+    /// Positions of the columns that are output in their stored form. Set by the data node.
+    #[serde(skip)]
+    pub unconverted: BTreeSet<usize>,
     /// True if only the number of rows is needed: a column is read but not output.
     pub rows_only: bool,
     /// Predicate for pruning: rows that fail it may be skipped.
@@ -147,6 +150,7 @@ impl ScanSpec {
             columns,
             stored: stored.collect(),
             ids: BTreeSet::new(),
+            unconverted: BTreeSet::new(),
             rows_only,
             predicate: Predicate::default(),
             tested: Vec::new(),
@@ -331,6 +335,9 @@ impl ScanSpec {
             let field = field(column);
             match self.ids.contains(&at) {
                 true => field.clone().with_data_type(id(field.data_type())),
+                false if self.unconverted.contains(&at) => {
+                    field.with_data_type(column.to_stored_field().data_type().clone())
+                }
                 false => field,
             }
         });

@@ -23,8 +23,15 @@ const KEY_BYTES_MAX: usize = 1 << 20;
 pub struct SeriesRanges {
     pub(super) keys: Vec<String>,
     pub(super) time: String,
-    pub(super) nearest: Option<AsofDirection>,
+    pub(super) nearest: Option<NearestRows>,
     pub(super) series: Vec<RangedSeries>,
+}
+
+/// The rows that are needed before each range, beside those that tie with the last of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NearestRows {
+    pub direction: AsofDirection,
+    pub count: usize,
 }
 
 /// The key of a series, with the first and last [point](SeriesRanges::point) of each range. They ascend and do not overlap.
@@ -41,7 +48,7 @@ impl SeriesRanges {
     }
 
     pub(super) fn looks_ahead(&self) -> bool {
-        self.nearest.is_some_and(|own| own.looks_ahead)
+        self.nearest.is_some_and(|own| own.direction.looks_ahead)
     }
 }
 
@@ -62,7 +69,7 @@ impl RangeCollector {
     pub(super) fn add(&mut self, columns: &[ArrayRef]) -> Result<bool> {
         let (keys, [first, last]) = columns.split_last_chunk().expect("a range has two ends");
         let numbers = self.index.insert(keys, first.len())?;
-        let gap = i64::from(self.found.nearest.is_some_and(|own| own.is_strict));
+        let gap = i64::from(self.found.nearest.is_some_and(|own| own.direction.is_strict));
         for (row, (number, ends)) in
             zip(numbers, zip(&as_integers(first)?, &as_integers(last)?)).enumerate()
         {

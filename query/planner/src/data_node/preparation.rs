@@ -26,8 +26,9 @@ use hypertide_storage::ChunkStore;
 use super::lookup::DecodedLookup;
 use crate::rules::{
     JoinSpilling, aggregate_in_one_step, compute_moving_sums, filter_by_join_keys,
-    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, look_up_expressions,
-    merge_stored_partials, prepare_expressions, search_ranges, spill_joins, yield_in_joins,
+    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, keep_stored_numerics,
+    look_up_expressions, merge_stored_partials, prepare_expressions, search_ranges, spill_joins,
+    yield_in_joins,
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
@@ -92,7 +93,10 @@ impl FragmentPreparer {
             physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec);
         let plan = plan.map_err(invalid)?;
         check_operators(plan.as_ref())?;
-        look_up_expressions(plan).and_then(filter_texts_in_scans).map_err(invalid)
+        look_up_expressions(plan)
+            .and_then(filter_texts_in_scans)
+            .and_then(keep_stored_numerics)
+            .map_err(invalid)
     }
 
     fn template(&self, bytes: &Bytes) -> Result<Arc<DecodedTemplate>, RpcError> {

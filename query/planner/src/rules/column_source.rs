@@ -109,7 +109,7 @@ pub(super) fn with_changed_scan(
     with_inputs(plan, inputs.collect::<Result<_>>()?)
 }
 
-fn only_moves_rows(plan: &Plan) -> bool {
+pub(super) fn only_moves_rows(plan: &Plan) -> bool {
     plan.is::<CoalescePartitionsExec>()
         || plan.is::<RepartitionExec>()
         || plan.is::<SortExec>()
@@ -163,6 +163,6 @@ fn source_in_join(at: usize, join: &HashJoinExec) -> Option<ColumnSource<'_>> {
     }
 }
 
-fn before_projection(at: usize, projection: Option<&[usize]>) -> Option<usize> {
+pub(super) fn before_projection(at: usize, projection: Option<&[usize]>) -> Option<usize> {
     projection.map_or(Some(at), |kept| kept.get(at).copied())
 }

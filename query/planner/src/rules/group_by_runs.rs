@@ -21,7 +21,7 @@ use datafusion::{
 use hypertide_distributed::{RunAggregateExec, takes_first_row};
 use hypertide_sql::functions::short_operand;
 
-use super::Plan;
+use super::{Plan, push_down::aggregate::with_limit_of};
 
 /// Replaces partial aggregates by [`RunAggregateExec`]. No rule may follow, because others look for the replaced operator.
 pub(crate) fn group_by_runs(plan: Plan) -> Result<Plan> {
@@ -89,25 +89,43 @@ fn with_inlined_keys(
             ProjectionExpr::new(Arc::new(Column::new(own.name(), at)), own.name())
         }),
     );
-    let inlined =
-        |expr: &PhysicalExprRef| replace_columns(expr, |own| moved.get(&own.index()).cloned());
-    let keys =
-        aggregate.group_expr().expr().iter().map(|(key, name)| Ok((inlined(key)?, name.clone())));
-    let functions = aggregate.aggr_expr().iter().map(|own| {
-        let arguments = own.expressions().iter().map(inlined).collect::<Result<_>>()?;
-        Ok(Arc::new(own.with_new_expressions(arguments, Vec::new()).expect("it has no order")))
-    });
-    Ok(Some(Arc::new(AggregateExec::try_new(
-        *aggregate.mode(),
-        PhysicalGroupBy::new_single(keys.collect::<Result<_>>()?),
-        functions.collect::<Result<_>>()?,
-        aggregate.filter_expr().to_vec(),
-        Arc::new(ProjectionExec::try_new(columns, Arc::clone(projection.input()))?),
-        aggregate.input_schema(),
-    )?)))
+    let input = Arc::new(ProjectionExec::try_new(columns, Arc::clone(projection.input()))?);
+    with_operands(aggregate, input, &|expr| {
+        replace_columns(expr, |own| moved.get(&own.index()).cloned())
+    })
+    .map(Some)
 }
 
-fn replace_columns(
+/// Returns an aggregate whose functions have no order over another input, with other keys, arguments and filters of the same types.
+pub(super) fn with_operands(
+    aggregate: &AggregateExec,
+    input: Plan,
+    change: &dyn Fn(&PhysicalExprRef) -> Result<PhysicalExprRef>,
+) -> Result<Plan> {
+    let groups = aggregate.group_expr();
+    let keys = groups.expr().iter().map(|(key, name)| Ok((change(key)?, name.clone())));
+    let functions = aggregate.aggr_expr().iter().map(|own| {
+        let arguments = own.expressions().iter().map(change).collect::<Result<_>>()?;
+        Ok(Arc::new(own.with_new_expressions(arguments, Vec::new()).expect("it has no order")))
+    });
+    let filters = aggregate.filter_expr().iter().map(|own| own.as_ref().map(change).transpose());
+    let changed = AggregateExec::try_new(
+        *aggregate.mode(),
+        PhysicalGroupBy::new(
+            keys.collect::<Result<_>>()?,
+            groups.null_expr().to_vec(),
+            groups.groups().to_vec(),
+            groups.has_grouping_set(),
+        ),
+        functions.collect::<Result<_>>()?,
+        filters.collect::<Result<Vec<_>>>()?,
+        input,
+        aggregate.input_schema(),
+    )?;
+    Ok(Arc::new(with_limit_of(aggregate, changed)))
+}
+
+pub(super) fn replace_columns(
     expr: &PhysicalExprRef,
     replacement: impl Fn(&Column) -> Option<PhysicalExprRef>,
 ) -> Result<PhysicalExprRef> {

@@ -15,7 +15,7 @@ use datafusion::{
     },
 };
 use hypertide_distributed::{
-    AsofDirection, AsofJoinExec, ChunkScanExec, JoinKeysExec, KeyFilter, KeyMatch,
+    AsofJoinExec, ChunkScanExec, JoinKeysExec, KeyFilter, KeyMatch, NearestRows,
 };
 
 use super::{
@@ -50,9 +50,10 @@ pub(crate) fn filter_by_join_keys(plan: &Plan) -> Result<Plan> {
     with_inputs(plan, inputs.iter().map(filter_by_join_keys).collect::<Result<_>>()?)
 }
 
-struct JoinSides<'a> {
-    build: &'a mut Plan,
-    probe: &'a mut Plan,
+/// The inputs of a join, while they are connected.
+pub(super) struct JoinSides<'a> {
+    pub(super) build: &'a mut Plan,
+    pub(super) probe: &'a mut Plan,
 }
 
 type JoinKeys = [(PhysicalExprRef, PhysicalExprRef)];
@@ -63,13 +64,24 @@ impl JoinSides<'_> {
         let keys: Vec<_> = join.condition.keys.iter().map(|key| join.columns(*key)).collect();
         let (build, probe) = join.columns(join.condition.time);
         let direction = join.condition.direction;
-        let moments = JoinRange { value: Arc::clone(&probe), bounds: [&build; 2].map(Arc::clone) };
         let matching = if direction.looks_ahead { KeyMatch::AtLeast } else { KeyMatch::AtMost };
-        self.connect_comparisons(&keys, vec![JoinComparison { probe, matching, build }])?;
-        if scan_of_rows(self.probe, true).is_some() {
-            self.connect_ranges(&keys, moments, Some(direction))?;
+        let bound = JoinComparison { probe, matching, build };
+        self.connect_comparisons(&keys, vec![bound.clone()])?;
+        self.connect_nearest(&keys, bound, NearestRows { direction, count: 1 })
+    }
+
+    /// Lets the scan return only the rows that lie nearest to each bound.
+    pub(super) fn connect_nearest(
+        &mut self,
+        keys: &JoinKeys,
+        bound: JoinComparison,
+        nearest: NearestRows,
+    ) -> Result<()> {
+        let moments = JoinRange { value: bound.probe, bounds: [&bound.build; 2].map(Arc::clone) };
+        match scan_of_rows(self.probe, true) {
+            Some(_) => self.connect_ranges(keys, moments, Some(nearest)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     fn connect_comparisons(&mut self, keys: &JoinKeys, bounds: Vec<JoinComparison>) -> Result<()> {
@@ -93,7 +105,7 @@ impl JoinSides<'_> {
         &mut self,
         keys: &JoinKeys,
         range: JoinRange,
-        nearest: Option<AsofDirection>,
+        nearest: Option<NearestRows>,
     ) -> Result<()> {
         let probe = Arc::clone(self.probe);
         let time = column_source(&range.value, &probe);

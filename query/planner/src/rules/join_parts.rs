@@ -37,6 +37,7 @@ pub struct JoinParts<'a> {
 }
 
 /// A comparison that all pairs of a join pass.
+#[derive(Clone)]
 pub(super) struct JoinComparison {
     pub(super) probe: PhysicalExprRef,
     pub(super) matching: KeyMatch,

@@ -180,7 +180,10 @@ impl OperandPreparer {
             let argument = self.prepare(argument)?;
             Ok(match function.fun().name() {
                 "min" | "max" => unify_operand_nans(argument, &self.input)?.data,
-                "pg.sum_numeric" => short_operand(&argument).unwrap_or(argument),
+                "count" if !function.is_distinct() => short_operand(&argument).unwrap_or(argument),
+                "pg.sum_numeric" | "pg.min_numeric" | "pg.max_numeric" => {
+                    short_operand(&argument).unwrap_or(argument)
+                }
                 _ => argument,
             })
         });

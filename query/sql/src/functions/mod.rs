@@ -37,7 +37,9 @@ use arrow::array::ArrayRef;
 pub use datetime::time_bucket::bucket_series::{BucketSeries, invalid_gapfill_argument};
 pub use function_codec::{check_zone_rules, decode_function, encode_function};
 pub use fused_calls::{
-    fold_calls, numeric_chains::fuse_numeric_calls, short_operand::short_operand,
+    fold_calls,
+    numeric_chains::{fuse_numeric_calls, read_stored_numeric},
+    short_operand::short_operand,
 };
 pub use text_runs::long_runs;
 pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};

@@ -1,7 +1,7 @@
 //! Relations: tables, VALUES, calculations, filters and joins.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -17,7 +17,7 @@ use super::{
     Lowering, Strictness,
     domain::{Domain, DomainColumn, DomainColumns},
     rows::{Rows, is_computed_name, project},
-    scalar::{has_subquery, has_volatile},
+    scalar::{has_subquery, has_volatile, is_volatile},
 };
 use crate::{
     Error,
@@ -40,10 +40,12 @@ impl Lowering<'_> {
                 self.map(rows, add, domain)?
             }
             Relation::Filter { input, conditions } => {
-                let conditions: Vec<_> = conditions.iter().flat_map(Scalar::conjuncts).collect();
+                let mut conditions: Vec<_> =
+                    conditions.iter().flat_map(Scalar::conjuncts).collect();
                 let first =
                     conditions.iter().find_map(|own| self.first_rows(input, own).map(Box::new));
-                let rows = self.relation(first.as_ref().unwrap_or(input), domain)?;
+                let narrowed = first.or_else(|| filter_before_lateral(input, &mut conditions));
+                let rows = self.relation(narrowed.as_ref().unwrap_or(input), domain)?;
                 self.filter(rows, conditions, domain)?
             }
             Relation::Join(join) => self.join(join, domain)?,
@@ -357,4 +359,24 @@ impl Lowering<'_> {
         }
         Ok(rows)
     }
+}
+
+/// Moves the conditions on the left side of a lateral join below it. Its subquery would otherwise run for the rows that fail them, too.
+fn filter_before_lateral(input: &Relation, conditions: &mut Vec<&Scalar>) -> Option<Box<Relation>> {
+    let Relation::Join(join) = input else { return None };
+    let mut of_left = BTreeSet::new();
+    join.left.each_definition(&mut |id| _ = of_left.insert(id));
+    if !matches!(join.kind, JoinKind::Inner | JoinKind::Left)
+        || join.right.outer_columns().is_disjoint(&of_left)
+        || input.any(&mut is_volatile)
+    {
+        return None;
+    }
+    let fits = |own: &mut &Scalar| {
+        own.outer_columns().is_subset(&of_left) && !has_subquery(own) && !has_volatile(own)
+    };
+    let conditions: Vec<Scalar> = conditions.extract_if(.., fits).cloned().collect();
+    let mut join = (!conditions.is_empty()).then(|| join.clone())?;
+    join.left = Relation::Filter { input: Box::new(join.left), conditions };
+    Some(Box::new(Relation::Join(join)))
 }

@@ -39,6 +39,33 @@ fn groups_by_numerics_and_filtered_aggregates_keep_their_digits() {
 }
 
 #[test]
+fn numerics_of_any_size_are_aggregated_from_their_stored_form() {
+    let mut tables = SeriesTables::start();
+    tables.run("CREATE TABLE a AS SELECT n % 5 AS k, 't' || n % 2 AS t, (nullif(n % 37, 3) - 9) * 1.25 AS x FROM generate_series(1, 400) n");
+    tables.run("ALTER TABLE a ADD y numeric DEFAULT 2.50");
+    let values = "sum(x), avg(x * y), min(x), max(abs(x)), count(DISTINCT x), sum(CASE WHEN x > 5 THEN x - 5 END), max(y) FILTER (WHERE x < 0)";
+    let queries = [
+        format!("SELECT {values} FROM a WHERE x BETWEEN -3 AND 20 OR x IN (25, 30, 32.5, 1e50) OR x IS NULL"),
+        format!("SELECT k, t, {values} FROM a GROUP BY ROLLUP (1, 2) ORDER BY 1, 2"),
+        "SELECT t, x, floor(x / 3), sum(y), count(x), max(x::text) FROM a WHERE x <> y GROUP BY 1, 2, 3 ORDER BY 1, 2".to_owned(),
+    ];
+    for more in [
+        "(1, 't1', 1.11, 0)",
+        "(1, 't1', 0.001, 1)",
+        "(2, 't0', 1e50, 3), (3, 't1', 'NaN', 1), (4, 't0', -2e18, NULL)",
+    ] {
+        tables.run(&format!("INSERT INTO a VALUES {more}"));
+        tables.compare(&queries.each_ref().map(|sql| (sql.as_str(), sql.as_str())));
+        tables.cluster.flush();
+    }
+    assert!(
+        tables
+            .run(&format!("EXPLAIN (ANALYZE, VERBOSE) {}", queries[0]))
+            .contains("stored_numeric")
+    );
+}
+
+#[test]
 fn percentiles_of_floats_equal_those_of_sorted_values() {
     let sql = "SELECT id, percentile_disc('{0, 0.5, NULL, 0.5, 0.13, 0.999, 1}'::float8[]) WITHIN GROUP (ORDER BY v * length(line)::float8) \
                FROM m GROUP BY 1 ORDER BY 1";

@@ -137,3 +137,30 @@ fn a_bound_on_ranks_reads_the_last_rows_of_each_series() {
         assert!(tables.run(&format!("EXPLAIN {sql}")).contains(" of each ("), "{sql}");
     }
 }
+
+#[test]
+fn several_rows_before_or_after_a_moment_are_found_by_the_scan() {
+    let tails = [
+        "host = e.host AND time <= e.time ORDER BY time DESC LIMIT 5",
+        "host = e.host AND time > e.time AND v % 2 = 0 ORDER BY time LIMIT 100 OFFSET 2",
+        "time < e.time ORDER BY time DESC, line LIMIT 8",
+        "host = e.host AND time <= e.time ORDER BY time LIMIT 3",
+    ];
+    let queries = tails.map(|tail| format!("SELECT n, r.* FROM {EVENTS}, LATERAL (SELECT time, line FROM m WHERE {tail}) r WHERE n % 4 = 2 ORDER BY 1, 2, 3"));
+    let mut tables = SeriesTables::check_queries(&queries);
+    tables.run("ANALYZE");
+    let selects = queries.map(|sql| {
+        tables.compare(&[(&sql, &sql)]);
+        tables.run(&format!("EXPLAIN {sql}")).contains("nearest to the join's times")
+    });
+    assert_eq!(selects, [true, true, true, false]);
+}
+
+#[test]
+fn a_limit_above_a_union_reaches_its_scans() {
+    let sql = "SELECT time, line FROM m WHERE v = 1 UNION ALL SELECT time, host FROM m WHERE v = 2 UNION ALL SELECT '2023-11-06 23:00+00', name FROM hosts \
+               ORDER BY 1 DESC, 2 LIMIT 30 OFFSET 2";
+    let plan =
+        SeriesTables::compare_in_all_states(&[(sql, sql)]).run(&format!("EXPLAIN VERBOSE {sql}"));
+    assert_eq!(plan.matches("order=time desc, first=32").count(), 2, "{plan}");
+}

@@ -49,7 +49,6 @@ pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {
     let inner = join
         .builder()
         .with_partition_mode(PartitionMode::CollectLeft)
-        .with_fetch(None)
         .with_new_children(vec![gathered(left.inner()), Arc::clone(right.inner())])?
         .reset_state()
         .build_exec()?;

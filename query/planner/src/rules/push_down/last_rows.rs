@@ -1,11 +1,12 @@
 //! Lets the scan below `row_number() <= n` or `rank() <= n` return only the last or first rows of each series.
 //!
-//! A LATERAL subquery with a LIMIT has such a plan, too.
+//! A LATERAL subquery with a LIMIT has such a plan, too. If it has a bound on time, the window ranks the pairs of a join, and the scan
+//! returns the rows nearest to each bound.
 
 use std::sync::Arc;
 
 use datafusion::{
-    common::ScalarValue,
+    common::{JoinSide, JoinType, ScalarValue},
     error::Result,
     logical_expr::Operator,
     physical_expr::{
@@ -19,13 +20,20 @@ use datafusion::{
         windows::WindowUDFExpr,
     },
 };
-use hypertide_distributed::{ChunkScanExec, RemoteFragmentExec, Spread, is_countable};
+use hypertide_distributed::{
+    AsofDirection, ChunkScanExec, KeyMatch, NearestRows, RemoteFragmentExec, Spread, is_countable,
+};
 use hypertide_storage::{Latest, LatestBy};
 
 use super::filter_and_project::can_travel;
 use crate::rules::{
-    Plan,
-    column_source::{column_source, scan_of_rows, window_functions, with_changed_scan},
+    JoinParts, Plan,
+    column_source::{
+        before_projection, column_source, only_moves_rows, scan_of_rows, window_functions,
+        with_changed_scan,
+    },
+    join_keys::JoinSides,
+    join_parts::JoinComparison,
     with_inputs,
 };
 
@@ -34,33 +42,64 @@ const ROWS_MAX: u64 = 128;
 
 /// Applies the rule to a plan whose operators are pushed down.
 pub(in crate::rules) fn read_last_rows(plan: &Plan) -> Result<Plan> {
+    apply(plan, true)
+}
+
+/// `is_local` is false within a fragment, whose joins only the data node can connect with their scans.
+fn apply(plan: &Plan, is_local: bool) -> Result<Plan> {
     if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
-        let inner = read_last_rows(fragment.inner())?;
+        let inner = apply(fragment.inner(), false)?;
         return Ok(match Arc::ptr_eq(&inner, fragment.inner()) {
             true => Arc::clone(plan),
             false => Arc::new(fragment.with_inner(inner, Spread::Any)),
         });
     }
-    let found = plan.downcast_ref::<FilterExec>().and_then(|filter| {
+    let ranking = plan.downcast_ref::<FilterExec>().and_then(|filter| {
         split_conjunction(filter.predicate())
             .into_iter()
-            .find_map(|own| last_rows_of(own, filter.input()))
+            .find_map(|own| bounded_ranking(own, filter.input()))
     });
-    match found {
-        Some((scan, latest)) if can_travel(plan)? => {
-            with_changed_scan(plan, scan, &|spec| spec.latest = Some(latest.clone()))
+    if let Some(ranking) = ranking
+        && can_travel(plan)?
+    {
+        if let Some((scan, latest)) = last_rows_of(&ranking) {
+            return with_changed_scan(plan, scan, &|spec| spec.latest = Some(latest.clone()));
         }
-        _ => with_inputs(
+        if let Some((join, bound, nearest)) = nearest_rows_of(&ranking).filter(|_| is_local) {
+            let parts = JoinParts::of(join).expect("it is a join");
+            let mut sides = parts.sides.map(Arc::clone);
+            let [build, probe] = &mut sides;
+            JoinSides { build, probe }.connect_nearest(parts.keys, bound, nearest)?;
+            return with_replaced(plan, join, &with_inputs(join, sides.into())?);
+        }
+    }
+    with_inputs(
+        plan,
+        plan.children().into_iter().map(|input| apply(input, is_local)).collect::<Result<_>>()?,
+    )
+}
+
+fn with_replaced(plan: &Plan, old: &Plan, new: &Plan) -> Result<Plan> {
+    match Arc::ptr_eq(plan, old) {
+        true => Ok(Arc::clone(new)),
+        false => with_inputs(
             plan,
-            plan.children().into_iter().map(read_last_rows).collect::<Result<_>>()?,
+            plan.children()
+                .into_iter()
+                .map(|input| with_replaced(input, old, new))
+                .collect::<Result<_>>()?,
         ),
     }
 }
 
-fn last_rows_of<'a>(
-    condition: &PhysicalExprRef,
+/// A window of which only the first rows of each partition pass a filter.
+struct BoundedRanking<'a> {
+    function: &'a Arc<dyn WindowExpr>,
     input: &'a Plan,
-) -> Option<(&'a ChunkScanExec, Latest)> {
+    rows: usize,
+}
+
+fn bounded_ranking<'a>(condition: &PhysicalExprRef, input: &'a Plan) -> Option<BoundedRanking<'a>> {
     let comparison = condition.downcast_ref::<BinaryExpr>()?;
     let rows = match comparison.right().downcast_ref::<Literal>()?.value() {
         ScalarValue::Int64(Some(bound)) => u64::try_from(*bound).ok()?,
@@ -71,6 +110,59 @@ fn last_rows_of<'a>(
         && (1..=ROWS_MAX).contains(&rows))
     .then_some(())?;
     let (function, input) = find_ranking(comparison.left(), input)?;
+    Some(BoundedRanking { function, input, rows: rows as usize })
+}
+
+/// Recognizes the ranking of a join's pairs by their distance from its only bound, in partitions by columns of the build side.
+fn nearest_rows_of<'a>(
+    &BoundedRanking { function, input, rows }: &BoundedRanking<'a>,
+) -> Option<(&'a Plan, JoinComparison, NearestRows)> {
+    let by = function.order_by().first()?;
+    let (plan, time) = column_of_join(&by.expr, input)?;
+    let join =
+        JoinParts::of(plan).filter(|own| own.kind == JoinType::Inner && own.reads_first_side)?;
+    let is_strict = match join.filter?.expression().downcast_ref::<BinaryExpr>()?.op() {
+        Operator::Lt | Operator::Gt => true,
+        Operator::LtEq | Operator::GtEq => false,
+        _ => return None,
+    };
+    let bound = join.bounds(JoinSide::Left).pop()?;
+    let width = join.sides[0].schema().fields().len();
+    let partition = function
+        .partition_by()
+        .iter()
+        .map(|key| Some(column_of_join(key, input)?.1).filter(|at| *at < width));
+    // A partition then consists of all pairs of some build rows, so its first rows are among the first of these.
+    partition.collect::<Option<Vec<_>>>()?;
+    let looks_ahead = bound.matching == KeyMatch::AtLeast;
+    let fits = width + bound.probe.downcast_ref::<Column>()?.index() == time
+        && by.options.descending != looks_ahead;
+    fits.then_some((
+        plan,
+        bound,
+        NearestRows { direction: AsofDirection { looks_ahead, is_strict }, count: rows },
+    ))
+}
+
+/// Follows a column down to a join of which a plan passes on each row, and returns its position among those of both sides.
+fn column_of_join<'a>(expr: &PhysicalExprRef, plan: &'a Plan) -> Option<(&'a Plan, usize)> {
+    let at = expr.downcast_ref::<Column>()?.index();
+    let input = *plan
+        .children()
+        .first()
+        .filter(|_| plan.fetch().is_none() && can_travel(plan).is_ok_and(|travels| travels))?;
+    if let Some(join) = JoinParts::of(plan) {
+        return Some((plan, before_projection(at, join.projection)?));
+    }
+    match plan.downcast_ref::<ProjectionExec>() {
+        Some(projection) => column_of_join(&projection.expr().get(at)?.expr, input),
+        None => only_moves_rows(plan).then(|| column_of_join(expr, input))?,
+    }
+}
+
+fn last_rows_of<'a>(
+    &BoundedRanking { function, input, rows }: &BoundedRanking<'a>,
+) -> Option<(&'a ChunkScanExec, Latest)> {
     let scan =
         scan_of_rows(input, false).filter(|own| own.spec().gives_all() && own.plan().summaries)?;
     let by = function.order_by().first()?;
@@ -81,11 +173,7 @@ fn last_rows_of<'a>(
             .filter(|own| !own.column_type.to_arrow().is_floating())
             .map(|own| own.name.clone())
     });
-    let by = LatestBy {
-        column: time.name.clone(),
-        descending: by.options.descending,
-        rows: rows as usize,
-    };
+    let by = LatestBy { column: time.name.clone(), descending: by.options.descending, rows };
     let fits = scan.spec().never_null(time) && is_countable(&time.column_type.to_arrow());
     fits.then_some((scan, Latest { keys: keys.collect::<Option<_>>()?, by: Some(by) }))
 }

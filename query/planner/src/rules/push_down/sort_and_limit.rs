@@ -11,6 +11,7 @@ use datafusion::{
         coalesce_partitions::CoalescePartitionsExec,
         limit::{GlobalLimitExec, LocalLimitExec},
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
+        union::UnionExec,
     },
 };
 use hypertide_distributed::{RemoteFragmentExec, Spread};
@@ -60,7 +61,7 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         Some(gather) if gather.fetch().is_none() => gather.input(),
         _ => sort.input(),
     };
-    let Some(fragment) = fragment_below(input) else { return Ok(None) };
+    let Some(fragment) = fragment_below(input) else { return push_below_union(sort) };
     // Not checked with `can_travel`: a sort with a limit has a dynamic filter, but the data node
     // creates its own.
     if sort.expr().iter().any(|by| needs_access_node(&by.expr)) {
@@ -89,6 +90,26 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     }
     let merged = SortPreservingMergeExec::new(sort.expr().clone(), pushed);
     Ok(Some(Arc::new(merged.with_fetch(sort.fetch()))))
+}
+
+/// Lets each input of a UNION ALL on the data nodes return only the rows that a sort with a limit may need.
+fn push_below_union(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let branches = sort.input().children();
+    if sort.fetch().is_none()
+        || !sort.input().is::<UnionExec>()
+        || branches.iter().all(|own| fragment_below(own).is_none())
+    {
+        return Ok(None);
+    }
+    let over = |input| {
+        SortExec::new(sort.expr().clone(), input)
+            .with_fetch(sort.fetch())
+            .with_preserve_partitioning(true)
+    };
+    let branches = branches
+        .into_iter()
+        .map(|own| Ok(push_sort(&over(Arc::clone(own)))?.unwrap_or_else(|| Arc::clone(own))));
+    Ok(Some(Arc::new(over(UnionExec::try_new(branches.collect::<Result<_>>()?)?))))
 }
 
 /// Returns true if a single node already returns its rows in the order of the merge.

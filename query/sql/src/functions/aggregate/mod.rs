@@ -17,6 +17,7 @@ mod float_sum;
 mod fold;
 mod group_states;
 mod histogram;
+mod numeric_extreme;
 mod numeric_sum;
 mod ordered_set;
 mod over_frames;

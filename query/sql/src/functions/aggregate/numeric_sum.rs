@@ -75,10 +75,17 @@ impl GroupStates for NumericSums {
             && self.0.len() <= groups.len()
         {
             let mut totals = vec![None; self.0.len()];
-            for (value, group) in zip(scaled, groups) {
-                if let Some(value) = value {
-                    *totals[*group].get_or_insert(0) += i128::from(value);
+            let mut add = |from: usize, to: usize| {
+                zip(&scaled.values()[from..to], &groups[from..to]).for_each(|(value, group)| {
+                    *totals[*group].get_or_insert(0) += i128::from(*value)
+                });
+            };
+            match nulls {
+                Some(nulls) => nulls.valid_slices().for_each(|(from, to)| add(from, to)),
+                None if self.0.len() == 1 => {
+                    totals[0] = Some(scaled.values().iter().copied().map(i128::from).sum())
                 }
+                None => add(0, groups.len()),
             }
             return zip(&mut self.0, totals)
                 .filter_map(|(sum, total)| Some((sum, total?)))

@@ -27,6 +27,7 @@ use super::{
     fold::{Fold, Folded, wrong_arguments},
     group_states::{FrameRows, GroupStates, ManyGroups, OneGroup},
     histogram::BucketCounts,
+    numeric_extreme::NumericExtremes,
     numeric_sum::NumericSums,
     stored_states::StoredStates,
     summaries::SUMMARY_DEFINITIONS,
@@ -65,7 +66,7 @@ impl AggregateDefinition {
 }
 
 /// The own functions whose results are no summaries.
-static DEFINITIONS: [AggregateDefinition; 19] = [
+static DEFINITIONS: [AggregateDefinition; 21] = [
     AggregateDefinition::new("pg.sum_float4", 1, |types| {
         fold(types, |a: f32, b: f32| {
             checked_float((a + b).into(), [a.into(), b.into()]).map(|()| a + b)
@@ -73,6 +74,8 @@ static DEFINITIONS: [AggregateDefinition; 19] = [
     }),
     AggregateDefinition::new("pg.sum_float8", 1, |_| Ok(Box::new(FloatSums::default()))),
     AggregateDefinition::new("pg.sum_numeric", 1, |_| Ok(Box::new(NumericSums::default()))),
+    AggregateDefinition::new("pg.min_numeric", 1, |_| Ok(Box::new(NumericExtremes::LEAST))),
+    AggregateDefinition::new("pg.max_numeric", 1, |_| Ok(Box::new(NumericExtremes::GREATEST))),
     AggregateDefinition::new("pg.sum_interval", 1, |types| fold(types, |a: Interval, b| a.plus(b))),
     AggregateDefinition::new("pg.bool_and", 1, |types| fold(types, |a: bool, b| Ok(a && b))),
     AggregateDefinition::new("pg.bool_or", 1, |types| fold(types, |a: bool, b| Ok(a || b))),

@@ -310,6 +310,13 @@ impl CallPlanner<'_> {
             };
             return Ok(self.function(function, vec![value], false));
         }
+        if value.pg_type.oid == PgType::NUMERIC.oid {
+            return self.own_filtered(
+                &format!("pg.{}_numeric", function.name()),
+                vec![value.expr],
+                None,
+            );
+        }
         let key = self.kernels.comparable(value.clone())?;
         self.own_filtered(by_key, vec![value.expr, key], None)
     }

@@ -44,7 +44,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("time_part", |args| date_part(args, TIME, &mut time_part)),
     Function::new("extract_timetz", |args| extract(args, TIMETZ, &mut timetz_part)),
     Function::new("timetz_part", |args| date_part(args, TIMETZ, &mut timetz_part)),
-    Function::new("extract_interval", |args| extract(args, "interval", &mut interval_part)),
+    Function::new("extract_interval", |args| extract(args, "interval", &mut interval_part)).short(
+        |args| {
+            let (unit, intervals) = (constant_unit(args)?, args.reader::<Interval>(1).ok()?);
+            args.short_rows(|row| interval_part(unit, intervals.value(row)).ok()??.to_short())
+        },
+    ),
     Function::new("interval_part", |args| date_part(args, "interval", &mut interval_part)),
 ];
 
@@ -113,6 +118,9 @@ impl Part {
             Self::Second(micros) => ShortNumeric::new(micros.into(), 6),
             Self::Millisecond(micros) => ShortNumeric::new(micros.into(), 3),
             Self::Epoch(micros) => ShortNumeric::new(micros, 6),
+            Self::Length(Interval { months: 0, days, micros }) => {
+                ShortNumeric::new(i128::from(days) * i128::from(DAY_MICROS) + i128::from(micros), 6)
+            }
             _ => None,
         }
     }
@@ -164,14 +172,18 @@ fn date_part<'a, T: Value<'a>>(
     args.each_row(&mut |row| Ok(find(row)?.to_f64()))
 }
 
+fn constant_unit(args: &Arguments) -> Option<DateTimeUnit> {
+    let name = args.reader::<&str>(0).ok().filter(|_| args.is_constant(0))?.value(0);
+    DateTimeUnit::find(&name.to_lowercase())
+}
+
 /// Computes the epoch, or one part of the clock or the date, of finite timestamps. The date is computed only where it changes.
 fn short_parts<R: ShortOutput + Copy>(
     args: &Arguments,
     zone: Zone,
     convert: impl Fn(Part) -> Option<R>,
 ) -> Option<ArrayRef> {
-    let name = args.reader::<&str>(0).ok().filter(|_| args.is_constant(0))?.value(0);
-    let unit = DateTimeUnit::find(&name.to_lowercase())?;
+    let unit = constant_unit(args)?;
     let (times, mut zone) = (args.reader::<i64>(1).ok()?, OffsetCursor::new(zone));
     let (mut known_day, mut of_day) = (None, None);
     args.short_rows(|row| {

@@ -42,6 +42,16 @@ pub fn fuse_numeric_calls(expr: PhysicalExprRef) -> Result<Transformed<PhysicalE
     })
 }
 
+/// Returns the call that reads a numeric from the form of chunk stores.
+#[must_use]
+pub fn read_stored_numeric(bytes: PhysicalExprRef) -> PhysicalExprRef {
+    let function = kernel_udf(
+        find_function("stored_numeric").expect("the kernel exists"),
+        DataType::LargeBinary,
+    );
+    physical_call(function, vec![bytes], Field::new("", DataType::LargeBinary, true).into())
+}
+
 fn short_call(expr: &PhysicalExprRef) -> Option<&ScalarFunctionExpr> {
     let call = expr.downcast_ref::<ScalarFunctionExpr>()?;
     kernel_of(call.fun())?.short.and(Some(call))

@@ -56,7 +56,10 @@ comparisons! { NUMBERS:
 macro_rules! numeric_comparison {
     ($name:literal, $test:ident) => {
         Function::new($name, |args| args.binary(|a: Numeric, b: Numeric| Ok(a.cmp(&b).$test())))
-            .short(|args| args.short_binary(|a, b| Some(a.compare(b)?.$test())))
+            .short(|args| {
+                args.scaled_comparison(std::cmp::Ordering::$test)
+                    .or_else(|| args.short_binary(|a, b| Some(a.compare(b)?.$test())))
+            })
     };
 }
 

@@ -1,12 +1,13 @@
 //! Casts between numbers.
 
 use arrow::{
-    array::ArrayRef,
+    array::{ArrayRef, AsArray as _},
     compute::{CastOptions, cast, cast_with_options},
     datatypes::DataType,
 };
 
 use super::float::{overflow, underflow};
+use super::scaled_columns::ScaledColumn;
 use crate::{
     Error,
     functions::{Arguments, Function, io::relabeled},
@@ -55,6 +56,14 @@ pub(super) const NUMERIC: &[Function] = &[
         .short(|args| args.scaled_unary(Some, Some)),
     Function::new("int8_numeric", |args| args.unary(|value: i64| Ok(Numeric::from(value))))
         .short(|args| args.scaled_unary(Some, Some)),
+    Function::new("stored_numeric", |args| args.unary(|bytes: &[u8]| Numeric::from_compact(bytes)))
+        .short(|args| {
+            let stored = args.array(0).ok()?;
+            let stored = stored.as_binary_opt::<i32>()?;
+            ScaledColumn::of_stored(stored)
+                .and_then(|own| args.scaled_result(own))
+                .or_else(|| args.short_rows(|row| ShortNumeric::from_compact(stored.value(row))))
+        }),
     Function::new("float4_numeric", |args| args.unary(Numeric::from_f32)),
     Function::new("float8_numeric", |args| args.unary(Numeric::from_f64)).short(|args| {
         let floats = args.reader::<f64>(0).ok()?;

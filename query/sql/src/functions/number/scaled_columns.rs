@@ -3,11 +3,11 @@
 //! Each operation gives the digits and the scale that [`ShortNumeric`] gives, or `None`. Short kernels pass such a column to each other as
 //! Arrow's `Decimal64`.
 
-use std::{iter::zip, sync::Arc};
+use std::{cmp::Ordering, iter::zip, sync::Arc};
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray as _, Decimal64Array},
-    buffer::{NullBuffer, ScalarBuffer},
+    array::{Array, ArrayRef, AsArray as _, BinaryArray, BooleanArray, Decimal64Array},
+    buffer::{BooleanBuffer, NullBuffer, ScalarBuffer},
     datatypes::{
         DECIMAL64_MAX_PRECISION, DataType, Decimal64Type, Decimal128Type, Int32Type, Int64Type,
     },
@@ -56,6 +56,22 @@ impl ScaledColumn {
             _ => return None,
         };
         Some(Self { values, scale: u32::try_from(scale).ok().filter(|scale| *scale <= SCALE_MAX)? })
+    }
+
+    /// Reads the form of chunk stores, as [`ShortNumeric::from_compact`] does.
+    pub(super) fn of_stored(stored: &BinaryArray) -> Option<Self> {
+        let scale =
+            *stored.iter().flatten().next()?.first().filter(|own| u32::from(**own) <= SCALE_MAX)?;
+        let values = stored.iter().map(|bytes| match bytes {
+            Some([own, first, rest @ ..]) => {
+                let number = rest.iter().fold(first.cast_signed().into(), |number: i64, byte| {
+                    number << u8::BITS | i64::from(*byte)
+                });
+                (number, *own != scale || rest.len() >= size_of::<i64>())
+            }
+            other => (0, other.is_some()),
+        });
+        Some(Self { values: without_overflow(values)?, scale: scale.into() })
     }
 
     /// Gives up at the first value that does not fit.
@@ -116,16 +132,14 @@ impl ScaledColumn {
     pub(super) fn round(self, scale: u32) -> Option<Self> {
         let unit = 10_i64.checked_pow(scale.abs_diff(self.scale))?;
         match scale.cmp(&self.scale) {
-            std::cmp::Ordering::Equal => Some(self),
-            std::cmp::Ordering::Greater => self.combine(
+            Ordering::Equal => Some(self),
+            Ordering::Greater => self.combine(
                 &Self { values: vec![unit].into(), scale },
                 scale,
                 i64::overflowing_mul,
             ),
             // Halves are rounded away from zero.
-            std::cmp::Ordering::Less => {
-                self.quotients(unit, scale, |value| unit / 2 - i64::from(value < 0))
-            }
+            Ordering::Less => self.quotients(unit, scale, |value| unit / 2 - i64::from(value < 0)),
         }
     }
 
@@ -189,12 +203,28 @@ impl Arguments {
             .or_else(|| self.short_binary(short))
     }
 
+    /// Compares the first two arguments.
+    pub(super) fn scaled_comparison(&self, passes: impl Fn(Ordering) -> bool) -> Option<ArrayRef> {
+        let differences = self
+            .scaled(0)?
+            .subtract(self.scaled(1)?)
+            .filter(|own| own.values.len() == self.rows())?
+            .values;
+        let passed = BooleanBuffer::collect_bool(self.rows(), |row| {
+            differences.get(row).is_some_and(|own| passes(own.cmp(&0)))
+        });
+        Some(Arc::new(BooleanArray::new(passed, self.nulls())))
+    }
+
     fn scaled(&self, at: usize) -> Option<ScaledColumn> {
         ScaledColumn::of(self.datum(at).ok().filter(|_| self.rows() > 1)?.get().0)
     }
 
-    fn scaled_result(&self, column: ScaledColumn) -> Option<ArrayRef> {
-        if *self.result_type() == SHORT_FORM && column.values.len() == self.rows() {
+    pub(in crate::functions) fn scaled_result(&self, column: ScaledColumn) -> Option<ArrayRef> {
+        if *self.result_type() == SHORT_FORM
+            && column.values.len() == self.rows()
+            && self.rows() > 1
+        {
             return Some(column.into_array(self.nulls()));
         }
         self.short_rows(|row| ShortNumeric::new((*column.values.get(row)?).into(), column.scale))

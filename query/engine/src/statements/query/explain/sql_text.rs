@@ -365,6 +365,8 @@ fn print_catalog_call(kernel: &str, arguments: &[SqlText]) -> Option<SqlText> {
 pub(super) fn name_aggregate(name: &str) -> &str {
     match name.trim_start_matches(KERNEL_PREFIX) {
         sum if sum.starts_with("sum_") => "sum",
+        "min_numeric" => "min",
+        "max_numeric" => "max",
         "collect" | "collect_distinct" => "array_agg",
         "float8_accum" | "float8_regr_accum" => "sums_of_squares",
         other => other,

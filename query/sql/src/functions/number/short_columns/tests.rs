@@ -105,6 +105,8 @@ proptest! {
                 prop_assert_eq!(&written, &(function.kernel)(&arguments(&arrays[..*count], &WIRE)).unwrap());
             }
         }
+        compare("numeric_le", &arrays, &DataType::Boolean);
+        compare("stored_numeric", &[to_stored(&relabeled(&a, &WIRE).unwrap()).unwrap()], &WIRE);
         compare("numeric_round", &[a, Arc::new(Int32Array::from(vec![scale]))], &WIRE);
     }
 
@@ -145,6 +147,13 @@ proptest! {
             let is_short = compare("float8_numeric", &[Arc::new(Float64Array::from(vec![value]))], &WIRE);
             prop_assert!(is_short || !(1e-4..1e15).contains(&value.abs()), "{value}");
         }
+    }
+
+    #[test]
+    fn parts_of_intervals_agree(days: i32, micros in -(1_i64 << 50)..1 << 50, unit in "epoch|day|hour|second") {
+        let interval = arrow::datatypes::IntervalMonthDayNano::new(0, days, micros * 1000);
+        let intervals = Arc::new(arrow::array::IntervalMonthDayNanoArray::from(vec![Some(interval), None]));
+        prop_assert!(compare("extract_interval", &[Arc::new(StringArray::from(vec![unit])), intervals], &WIRE));
     }
 
     #[test]

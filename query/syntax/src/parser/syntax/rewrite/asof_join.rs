@@ -5,10 +5,13 @@
 //! | `ASOF LEFT JOIN t ON c` | `LEFT JOIN t ON "ASOF JOIN" AND c` |
 //! | `ASOF JOIN t USING (a, b)` | `JOIN t USING ("ASOF JOIN", a, b)` |
 //!
-//! The word is not reserved. In `FROM t asof JOIN u` it is an alias if the statement uses that name, or if the condition could
+//! The word is not reserved. In `FROM t asof JOIN u` it is an alias if the statement has `asof.`, or if the condition could
 //! not be that of an ASOF JOIN.
 
-use sqlparser::{keywords::Keyword, tokenizer::Token};
+use sqlparser::{
+    keywords::Keyword,
+    tokenizer::{Token, Word},
+};
 
 use super::{Rewrite, is_reserved, word};
 
@@ -22,7 +25,7 @@ impl Rewrite<'_> {
         let Some(condition) = self.condition_of_join(join) else { return };
         let is_on = self.word(condition, 0) == Some(Keyword::ON);
         if self.is_place_of_alias(at)
-            && (self.uses_name_asof() || is_on && !self.has_inequality(condition))
+            && (self.uses_alias_asof() || is_on && !self.has_inequality(condition))
         {
             return;
         }
@@ -85,8 +88,11 @@ impl Rewrite<'_> {
     /// Returns true if the condition after ON has `<` or one of its kin.
     fn has_inequality(&self, on: usize) -> bool {
         use Keyword::{EXCEPT, GROUP, HAVING, INTERSECT, JOIN, ORDER, RETURNING, UNION, WHERE};
+        let mut brackets = 0;
         let goes_on = |at: &usize| {
-            !self.is(*at, 0, &Token::Comma)
+            brackets += i32::from(self.is(*at, 0, &Token::LBracket))
+                - i32::from(self.is(*at, 0, &Token::RBracket));
+            (brackets > 0 || !self.is(*at, 0, &Token::Comma))
                 && !matches!(
                     self.word(*at, 0),
                     Some(
@@ -105,6 +111,7 @@ impl Rewrite<'_> {
         let last = self.siblings_after(on).take_while(goes_on).last().unwrap_or(on);
         (on..=self.closing(last)).any(|at| {
             matches!(self.token(at, 0), Some(Token::Lt | Token::LtEq | Token::Gt | Token::GtEq))
+                || self.word(at, 0) == Some(Keyword::BETWEEN)
         })
     }
 
@@ -131,13 +138,12 @@ impl Rewrite<'_> {
             || self.word(start, 0) == Some(ORDINALITY)
     }
 
-    /// Returns true if the statement has the word elsewhere than before JOIN or after a period.
-    fn uses_name_asof(&self) -> bool {
+    /// Returns true if the statement qualifies a column by the word.
+    fn uses_alias_asof(&self) -> bool {
         (0..self.tokens.len()).any(|at| {
-            matches!(self.token(at, 0), Some(Token::Word(own)) if own.value.eq_ignore_ascii_case("asof"))
-                && !self.is(at, -1, &Token::Period)
-                && self.word(at, -1) != Some(Keyword::AS)
-                && self.join_after(at).is_none()
+            let is_asof = |own: &Word| own.value.eq_ignore_ascii_case("asof");
+            matches!(self.token(at, 0), Some(Token::Word(own)) if is_asof(own))
+                && self.is(at, 1, &Token::Period)
         })
     }
 }

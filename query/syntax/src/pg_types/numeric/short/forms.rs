@@ -145,7 +145,18 @@ impl ShortNumeric {
     #[inline]
     #[must_use]
     pub fn to_f64(self) -> Option<f64> {
-        exact_float(self.unscaled(), self.scale())
+        exact_float(self.unscaled(), self.scale()).or_else(|| {
+            // Dividing by 10 is dividing by 5 and by 2. The quotient keeps over 60 bits, and its last one tells of a remainder.
+            let divisor = u128::from(5_u64.checked_pow(self.scale())?);
+            let shift = self.unscaled().unsigned_abs().leading_zeros();
+            let dividend = self.unscaled().unsigned_abs().checked_shl(shift)?;
+            let quotient = dividend / divisor;
+            let bits = quotient | u128::from(quotient * divisor != dividend);
+            let exponent = (f64::MAX_EXP - 1).unsigned_abs() - shift - self.scale();
+            let magnitude =
+                bits as f64 * f64::from_bits(u64::from(exponent) << (f64::MANTISSA_DIGITS - 1));
+            Some(if self.0 < 0 { -magnitude } else { magnitude })
+        })
     }
 }
 
