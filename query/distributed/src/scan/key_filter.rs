@@ -84,7 +84,7 @@ impl KeyFilter {
         })
     }
 
-    /// Creates a filter by the [ranges](SeriesRanges) of each key.
+    /// Creates a filter by the ranges of each key.
     pub fn of_ranges(
         keys: &[&Column],
         time: &Column,

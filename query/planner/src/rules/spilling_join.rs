@@ -79,6 +79,21 @@ pub(super) fn find_hash_join(plan: &Plan) -> Option<&HashJoinExec> {
     plan.downcast_ref::<SpillingJoinExec>().map(|spilling| &*spilling.join).or(plan.downcast_ref())
 }
 
+/// Returns a join over other inputs, whose spill files count as those of the given one.
+fn join_with_inputs(join: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+    let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
+    let copy = Arc::clone(join).replace_children(inputs, options)?;
+    match (join.downcast_ref::<SpillingJoinExec>(), copy.downcast_ref::<SpillingJoinExec>()) {
+        (Some(old), Some(new)) => Ok(Arc::new(SpillingJoinExec {
+            join: Arc::clone(&new.join),
+            spilling: old.spilling,
+            metrics: old.metrics.clone(),
+            shared_run: Mutex::default(),
+        })),
+        _ => Ok(copy),
+    }
+}
+
 /// Operator with the inputs, properties and rows of a hash join.
 struct SpillingJoinExec {
     /// Describes the join, and never runs.

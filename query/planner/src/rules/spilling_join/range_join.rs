@@ -19,8 +19,6 @@ use datafusion::{
     physical_expr::PhysicalExprRef,
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties as _, PlanProperties,
-        ReplaceChildrenOptions,
-        execution_plan::ChildrenPropertiesMode,
         metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet},
         stream::RecordBatchStreamAdapter,
     },
@@ -33,7 +31,8 @@ use futures::{
 use hypertide_storage::batch::bytes_of;
 
 use super::{
-    Plan, join_input::BuildInput, lock, range_search::RangeTable, stream_source::StreamSourceExec,
+    Plan, join_input::BuildInput, join_with_inputs, lock, range_search::RangeTable,
+    stream_source::StreamSourceExec,
 };
 use crate::rules::{JoinParts, join_parts::JoinRange, push_down::filter_and_project::can_travel};
 
@@ -123,8 +122,7 @@ async fn read_build(
             tracing::debug!(%error, "a join by ranges compares all pairs");
             let source = StreamSourceExec::like(left.as_ref());
             source.put(0, input.take_back());
-            let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
-            join.replace_children(vec![source, right], options).map(BuildOutcome::Fallback)
+            join_with_inputs(&join, vec![source, right]).map(BuildOutcome::Fallback)
         }
     }
 }
