@@ -139,7 +139,7 @@ impl RemoteFragmentExec {
         is_repeatable(&self.inner)
     }
 
-    /// Like [`Self::with_reference`], for all tables of a fragment that reads only reference tables.
+    /// Like `with_reference`, for all tables of a fragment that reads only reference tables.
     pub fn with_references_of(&self, other: &Self) -> Option<Self> {
         chunks_read(&other.fragments)
             .chain(&other.references)
