@@ -40,6 +40,12 @@ SCHEMA = [
     "INSERT INTO jobs SELECT n, 'job' FROM generate_series(1, 100000) n",
     """CREATE FUNCTION clamp(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
        IF n > 5000 THEN RETURN 5000; END IF; RETURN n; END $$""",
+    "CREATE SEQUENCE numbers",
+    "CREATE TABLE notes (id bigint PRIMARY KEY, item int REFERENCES items ON DELETE CASCADE, body text)",
+    "CREATE INDEX ON notes (item)",
+    """CREATE FUNCTION name_of(k int) RETURNS text LANGUAGE plpgsql STABLE AS $$ BEGIN
+       RETURN (SELECT name FROM customers WHERE id = k); END $$""",
+    """CREATE PROCEDURE raise_total(k int) LANGUAGE plpgsql AS $$ BEGIN UPDATE orders SET total = total + 1 WHERE id = k; END $$""",
     "ANALYZE",
 ]
 
@@ -50,7 +56,7 @@ class KeyLoad(NamedTuple):
     name: str
     text: str
     # The share of PostgreSQL's rate that Hypertide aims at.
-    goal: float
+    goal: float | None = None
     clients: int = 8
 
 
@@ -76,6 +82,14 @@ LOADS = [
     KeyLoad("take the oldest of 100,000 jobs by SKIP LOCKED, 4 clients",
             "DELETE FROM jobs WHERE id = (SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING payload", 0.1, clients=4),
     KeyLoad("a PL/pgSQL function of one IF over 10,000 rows, 1 client", "SELECT sum(clamp(id)) FROM accounts WHERE id <= 10000", 0.5, clients=1),
+    KeyLoad("`nextval`", "SELECT nextval('numbers')"),
+    KeyLoad("a PL/pgSQL function that reads a row by key", "SELECT name_of(:k)"),
+    KeyLoad("a procedure that updates a row by key", "CALL raise_total(:k)"),
+    KeyLoad("a row by key, with `current_user` and a changing comment", "SELECT name, current_user FROM customers WHERE id = :k /* request :k */"),
+    KeyLoad("INSERT with `nextval` and a subquery", "INSERT INTO notes VALUES (nextval('numbers'), :k, (SELECT name FROM customers WHERE id = :k))"),
+    KeyLoad("DELETE by key with a cascade", "DELETE FROM items WHERE id = :k"),
+    KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET note = 'new' WHERE id = :k AND customer > 0;\nCOMMIT"),
+    KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
 ]
 # The goals of other spellings of loads on hypertables, by their names in `loads.py`.
 SPELLINGS = {"upsert-select": 0.5, "panel-computed": 1, "panel-computed-mixed": 0.7, "last-computed": 0.1}
@@ -135,8 +149,9 @@ def main() -> None:
     results += [(name, loads.measure(name, binary, size)[0], loads.measure(name, None, size)[0], goal) for name, goal in spellings.items()]
     print("\n| Each second | Hypertide | PostgreSQL | Ratio | Goal |\n|---|--:|--:|--:|--:|")
     for name, own, other, goal in results:
-        print(f"| {name} | {own:,.{int(own < 10)}f} | {other:,.0f} | {own / other:.3f} | {goal} |")
-    print(f"\nGeometric mean of ratio over goal: {statistics.geometric_mean(own / other / goal for _, own, other, goal in results):.2f}")
+        print(f"| {name} | {own:,.{int(own < 10)}f} | {other:,.0f} | {own / other:.3f} | {goal or ''} |")
+    if shares := [own / other / goal for _, own, other, goal in results if goal]:
+        print(f"\nGeometric mean of ratio over goal: {statistics.geometric_mean(shares):.2f}")
 
 
 if __name__ == "__main__":

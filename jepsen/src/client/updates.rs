@@ -79,12 +79,15 @@ impl Client {
                 "UPDATE counters SET value = value + 1 \
                  WHERE key = (SELECT key FROM counter_names WHERE name = md5('{counter}'))"
             );
-            let increment = match counter % 3 {
-                0 => &by_name,
-                1 => &upsert,
-                _ => &sql,
+            let increment = match counter % 6 {
+                0 => by_name,
+                1 => upsert,
+                2 => format!("{sql} AND value >= 0"),
+                3 => format!("{upsert} WHERE counters.value >= 0"),
+                4 => sql.replace("SET", "SET key = key,"),
+                _ => sql,
             };
-            return self.block(&[increment], held).await;
+            return self.block(&[&increment], held).await;
         }
         // The two forms commit in different kinds of groups.
         let rows = self.changed(if counter.is_multiple_of(2) { &sql } else { &upsert }).await?;

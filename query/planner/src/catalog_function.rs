@@ -4,6 +4,7 @@
 pub mod call_order;
 pub mod entry;
 pub mod lock_calls;
+pub mod slot;
 pub mod state_use;
 pub mod subplan;
 
@@ -96,6 +97,8 @@ enum FunctionBody {
     /// Works value by value, since catalogs are small.
     Stable(Apply),
     Volatile(ApplyToBatch),
+    /// The number of a [slot].
+    Slot(usize),
 }
 
 impl CatalogFunction {
@@ -206,6 +209,7 @@ impl ScalarUDFImpl for CatalogFunction {
         };
         let apply = match self.body.as_ref() {
             FunctionBody::Stable(apply) => apply,
+            FunctionBody::Slot(number) => return slot::call_slot(*number, arguments),
             FunctionBody::Volatile(apply) => {
                 let rows = arguments.number_rows;
                 return apply(&arrays(rows)?, rows).map(ColumnarValue::Array);

@@ -10,6 +10,7 @@ use arrow::{
 use datafusion::{
     catalog::Session as _,
     common::ScalarValue,
+    logical_expr::ScalarUDF,
     physical_expr::{PhysicalExpr, expressions::Column},
 };
 use hypertide_runtime::{Error, worker_pool::WorkerPool};
@@ -21,6 +22,7 @@ use hypertide_sql::{
 };
 
 use super::{
+    catalog_function::slot::with_functions,
     context::{BATCH_ROWS, QueryContext},
     query_plan::with_nested_types,
     query_task::run_interruptibly,
@@ -34,6 +36,8 @@ const INLINE_ROWS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionValues<'a> {
     pub parameters: &'a [ScalarValue],
+    /// The function for each [slot](super::catalog_function::slot).
+    pub functions: &'a [Arc<ScalarUDF>],
     /// Start of the transaction in microseconds since the Unix epoch.
     pub transaction_start: i64,
     /// Start of the statement, likewise.
@@ -121,10 +125,12 @@ impl CompiledExpression {
     ) -> Result<ArrayRef, Error> {
         let inputs = self.input_values(rows, columns, parameter, execution)?;
         if self.is_quick_for(rows) {
-            return self.compute(rows, inputs);
+            return with_functions(execution.functions, || self.compute(rows, inputs));
         }
         let own = self.clone();
-        let work = Box::pin(async move { Ok(own.compute(rows, inputs)?) });
+        let functions = execution.functions.to_vec();
+        let work =
+            Box::pin(async move { Ok(with_functions(&functions, || own.compute(rows, inputs))?) });
         Box::pin(run_interruptibly(execution.queries, work)).await
     }
 
@@ -241,8 +247,13 @@ impl CompiledQuery {
             let queries = Arc::clone(execution.queries);
             let work = Box::pin(async move {
                 let (parameters, queries) = (parameters.as_slice(), &queries);
-                let execution =
-                    ExecutionValues { parameters, transaction_start, statement_start, queries };
+                let execution = ExecutionValues {
+                    parameters,
+                    functions: &[],
+                    transaction_start,
+                    statement_start,
+                    queries,
+                };
                 Ok(own.run_here(rows, &execution)?)
             });
             results.extend(Box::pin(run_interruptibly(execution.queries, work)).await?);

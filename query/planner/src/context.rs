@@ -52,7 +52,7 @@ use super::{
     asof_join::{AsofPlanner, with_own_asof_joins},
     cagg::{cagg_table::CaggTable, plan_capture::PlanCapture},
     gap_fill::GapFillPlanner,
-    plan_cache::{JoinCache, PlanCache},
+    plan_cache::PlanCache,
     rules::{
         JoinSpilling, PhysicalRule, all_rules, compute_moving_sums, own_rules, prepare_expressions,
         search_ranges, spill_joins,
@@ -77,7 +77,6 @@ pub struct PlannerSetup {
     own_rules: Arc<[PhysicalRule]>,
     join_spilling: JoinSpilling,
     cache: Arc<PlanCache>,
-    join_cache: Arc<JoinCache>,
     properties: ExecutionProps,
     extension_types: ExtensionTypeRegistryRef,
     table_options: TableOptions,
@@ -97,7 +96,6 @@ impl PlannerSetup {
             own_rules: own_rules().into(),
             join_spilling: JoinSpilling::WhenFull,
             cache: Arc::default(),
-            join_cache: Arc::default(),
             properties,
             extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
             table_options: TableOptions::default(),
@@ -144,14 +142,11 @@ impl QueryContext {
         self.statement.caches_plans.then_some(&self.setup.cache)
     }
 
-    /// Returns the plans of earlier joins; `None` unless the session plans them in the usual way.
-    pub(super) fn join_cache(&self) -> Option<&JoinCache> {
-        let hashes = self.config().options().optimizer.prefer_hash_join;
-        let is_usual = hashes
-            && self.statement.caches_plans
+    /// Returns false if a setting of the session changes the plans of joins.
+    pub(super) fn plans_joins_as_usual(&self) -> bool {
+        self.config().options().optimizer.prefer_hash_join
             && self.statement.pushdown
-            && self.statement.uses_statistics;
-        is_usual.then_some(&self.setup.join_cache)
+            && self.statement.uses_statistics
     }
 
     /// Plans a query with DataFusion's rules only, so that all its operators are still on the access node.

@@ -1,4 +1,4 @@
-//! Plan cache: the physical plans of [filtered scans](super::filtered_scan), shared by all sessions of an access node.
+//! Plan cache: the physical plans of [filtered scans](super::filtered_scan) and [joins](join_plans), shared by all sessions of an access node.
 //!
 //! The key is the query after binding, not its text. So one plan serves prepared statements and statements with literals
 //! alike, and nothing has to be invalidated: names, rights and settings are checked before, by the binder or by the
@@ -13,7 +13,7 @@ mod join_shape;
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use datafusion::{
@@ -30,7 +30,7 @@ use hypertide_proto::{ids::TableId, predicate::Term};
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 use hypertide_sql::lower::only_projects;
 
-pub(super) use self::join_plans::JoinCache;
+use self::join_plans::JoinPlans;
 use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
@@ -38,6 +38,8 @@ use super::{
     table_sampling::refresh_profiles,
 };
 
+/// Number of shapes in one generation of the cache.
+const GENERATION_SHAPES: usize = 512;
 /// Greatest number of plans for one shape.
 const VARIANTS_MAX: usize = 16;
 /// Greatest size of the expressions in a cached plan, with their constants.
@@ -67,7 +69,40 @@ pub(super) async fn physical_plan(
 
 /// Physical plans by the queries that they answer.
 #[derive(Default)]
-pub(super) struct PlanCache(GenerationCache<(LogicalPlan, TableId), Arc<ShapePlans>>);
+pub(super) struct PlanCache(
+    GenerationCache<(LogicalPlan, Vec<TableId>), KeptPlans, GENERATION_SHAPES>,
+);
+
+#[derive(Clone)]
+enum KeptPlans {
+    Scan(Arc<ShapePlans>),
+    Join(Arc<JoinPlans>),
+}
+
+/// The plans of one shape for rows with different traits. The oldest comes first.
+#[derive(Debug)]
+struct PlanVariants<V>(Mutex<VecDeque<Arc<V>>>);
+
+impl<V> PlanVariants<V> {
+    const fn new() -> Self {
+        Self(Mutex::new(VecDeque::new()))
+    }
+
+    fn find(&self, fits: impl Fn(&V) -> bool) -> Option<Arc<V>> {
+        let variants = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = variants.iter().find(|own| fits(own)).cloned();
+        metrics::plan_cache_lookup(found.is_some());
+        found
+    }
+
+    fn keep(&self, variant: V) {
+        let mut variants = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if variants.len() == VARIANTS_MAX {
+            variants.pop_front();
+        }
+        variants.push_back(Arc::new(variant));
+    }
+}
 
 impl PlanCache {
     /// Returns the plans of a shape, of which there may be none yet; `None` if its plans must not be cached.
@@ -76,13 +111,16 @@ impl PlanCache {
             return None;
         }
         let table = shape.table.table();
-        let key = (shape.plan.clone(), table.id);
-        if let Some(plans) = self.0.get(&key).filter(|plans| plans.shape.table.table() == table) {
+        let key = (shape.plan.clone(), vec![table.id]);
+        if let Some(KeptPlans::Scan(plans)) = self.0.get(&key)
+            && plans.shape.table.table() == table
+        {
             return Some(plans);
         }
         is_small(&shape.plan).then(|| {
-            let plans = Arc::new(ShapePlans { shape: shape.clone(), variants: Mutex::default() });
-            self.0.insert(key, Arc::clone(&plans));
+            let plans =
+                Arc::new(ShapePlans { shape: shape.clone(), variants: PlanVariants::new() });
+            self.0.insert(key, KeptPlans::Scan(Arc::clone(&plans)));
             plans
         })
     }
@@ -92,8 +130,7 @@ impl PlanCache {
 #[derive(Debug)]
 pub(super) struct ShapePlans {
     pub(super) shape: ScanShape,
-    /// The oldest comes first.
-    variants: Mutex<VecDeque<ShapeVariant>>,
+    variants: PlanVariants<ShapeVariant>,
 }
 
 /// A plan for similar rows, whose tests have these operands.
@@ -109,10 +146,9 @@ impl ShapePlans {
     pub(super) fn cached(&self, rows: &TestedRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let traits = RowTraits::of(&rows.scanned);
         let operands = || rows.tests.iter().map(|test| &test.operand);
-        let fits = |own: &&ShapeVariant| own.traits == traits && own.operands.iter().eq(operands());
-        let found = self.lock().iter().find(fits).map(|own| Arc::clone(&own.plan));
-        metrics::plan_cache_lookup(found.is_some());
-        found.map(|plan| fill_slots(with_rows(&plan, &rows.scanned)?, &rows.tests)).transpose()
+        let found =
+            self.variants.find(|own| own.traits == traits && own.operands.iter().eq(operands()));
+        found.map(|own| fill_slots(with_rows(&own.plan, &rows.scanned)?, &rows.tests)).transpose()
     }
 
     /// Runs the optimizers, and keeps the plan for similar rows.
@@ -129,17 +165,9 @@ impl ShapePlans {
                 operands: rows.tests.iter().map(|test| test.operand.clone()).collect(),
                 plan: with_rows(&plan, &ScanRows::default())?,
             };
-            let mut variants = self.lock();
-            if variants.len() == VARIANTS_MAX {
-                variants.pop_front();
-            }
-            variants.push_back(variant);
+            self.variants.keep(variant);
         }
         fill_slots(plan, &rows.tests)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<ShapeVariant>> {
-        self.variants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -20,7 +20,8 @@ use hypertide_sql::{
 };
 
 use super::{
-    context::QueryContext,
+    catalog_function::slot::is_slot_call,
+    context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, divide_conditions, tested_rows},
     plan_cache::ShapePlans,
     plan_failover::run_with_failover,
@@ -43,13 +44,21 @@ pub struct ReusableQuery {
 impl ReusableQuery {
     /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
     pub fn new(query: &BoundQuery, example: &Environment, ctx: &QueryContext) -> Option<Self> {
-        let template = QueryTemplate::of(query, example.style);
+        let template = QueryTemplate::of(query, example.style)
+            .filter(|_| !query.relation.any(&mut is_slot_call));
         let scan = template.and_then(|template| ReusableScan::new(query, template, example, ctx));
         let program = RowProgram::new(query, &query.parameters, example.style, ctx);
         // A scan aggregates on the data node. Without a table, operators mostly generate many rows.
-        let program =
-            program.filter(|own| !own.has_operators || (own.has_lookups && scan.is_none()));
+        let program = program.filter(|own| {
+            !own.has_operators || own.has_final_calls() || (own.has_lookups && scan.is_none())
+        });
         (program.is_some() || scan.is_some()).then_some(Self { program, scan })
+    }
+
+    /// Returns the columns of the result.
+    pub fn columns(&self) -> &SchemaRef {
+        let of_program = self.program.as_ref().map(|own| &own.columns);
+        self.scan.as_ref().map(|own| &own.columns).or(of_program).expect("it has a form")
     }
 }
 
@@ -135,6 +144,18 @@ async fn start_scan(
         }
     };
     query_task::execute_physical(ctx, plan).await
+}
+
+/// Returns a stream of the rows in batches of the usual size.
+pub fn in_batches(rows: RecordBatch) -> SendableRecordBatchStream {
+    let (schema, count) = (rows.schema(), rows.num_rows());
+    if count <= BATCH_ROWS {
+        return single_batch(rows);
+    }
+    let batches = (0..count)
+        .step_by(BATCH_ROWS)
+        .map(move |at| Ok(rows.slice(at, BATCH_ROWS.min(count - at))));
+    Box::pin(RecordBatchStreamAdapter::new(schema, futures::stream::iter(batches)))
 }
 
 /// Returns a stream of one batch, or of none if it is empty.

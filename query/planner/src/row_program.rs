@@ -12,9 +12,11 @@
 //! - Joins, filters, computed columns, ORDER BY, LIMIT and [recursion] are [steps] of its own. Subqueries and common table expressions
 //!   are [subprograms](subprogram), and most other relations [operators](operator) with a kept plan.
 //! - Its rows come from [lookups](super::table_lookup) in ordinary tables, from VALUES, and from earlier parts of its statement.
-//! - It has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
+//! - Up to its [final calls](final_calls) it has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
 
 mod compiler;
+mod final_calls;
+mod fit_forms;
 mod join_tree;
 mod key_tests;
 mod operator;
@@ -39,6 +41,7 @@ use hypertide_sql::{
 pub use self::key_tests::fixed_value;
 use self::{
     compiler::ProgramCompiler,
+    final_calls::FinalCalls,
     steps::{ProgramRows, ProgramRun},
     subprogram::RowSubprogram,
 };
@@ -57,6 +60,7 @@ const SKIPPED_RUNS: u32 = 16;
 #[derive(Debug)]
 pub struct RowProgram {
     body: RowSubprogram,
+    final_calls: Option<FinalCalls>,
     /// Columns of the result.
     pub columns: SchemaRef,
     /// True if it reads a table of the catalog.
@@ -75,8 +79,16 @@ impl RowProgram {
     ) -> Option<Self> {
         let mut compiler = ProgramCompiler::new(style, ctx);
         let ids: Vec<_> = query.output.iter().map(|column| column.id).collect();
-        let (body, types) =
-            compiler.compile_subprogram(query.relation.clone(), Some(&ids), parameters.len())?;
+        let mut relation = query.relation.clone();
+        let taken = compiler.take_final_calls(&mut relation)?;
+        let outputs = taken.is_empty().then_some(ids.as_slice());
+        let (body, found) = compiler.compile_subprogram(relation, outputs, parameters.len())?;
+        let (final_calls, types) = match taken.is_empty() {
+            true => (None, found),
+            false => compiler
+                .compile_final_calls(&taken, found, &ids)
+                .map(|(calls, types)| (Some(calls), types))?,
+        };
         let null = |pg_type: &PgType| ScalarValue::try_from(&catalog().arrow_type(*pg_type)).ok();
         let nulls = parameters.iter().map(null).collect::<Option<_>>()?;
         let environment =
@@ -87,6 +99,7 @@ impl RowProgram {
         let types = types.iter().map(|(_, data_type)| data_type);
         columns.fields().iter().map(|field| field.data_type()).eq(types).then(|| Self {
             body,
+            final_calls,
             columns,
             has_lookups: compiler.has_lookups,
             has_operators: compiler.has_operators,
@@ -94,37 +107,78 @@ impl RowProgram {
         })
     }
 
-    /// Returns all rows of the query; `None` if this execution needs a plan. Only lookups and operators need the context.
-    pub async fn run(
+    /// Returns true if the program ends with calls that must run only once.
+    pub const fn has_final_calls(&self) -> bool {
+        self.final_calls.is_some()
+    }
+
+    /// Returns true if the program has recently needed a plan, and then counts this execution as skipped.
+    pub fn skip_run(&self) -> bool {
+        self.runs_to_skip
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            .is_ok()
+    }
+
+    /// Finds the rows, without any effect; `None` if this execution needs a plan. Only lookups and operators need the context.
+    pub async fn start(
         &self,
         execution: &ExecutionValues<'_>,
         ctx: Option<&QueryContext>,
-    ) -> Option<RecordBatch> {
-        let skips = self.runs_to_skip.load(Ordering::Relaxed);
-        if skips > 0 {
-            self.runs_to_skip.store(skips - 1, Ordering::Relaxed);
+    ) -> Option<StartedProgram<'_>> {
+        if self.skip_run() {
             return None;
         }
-        let rows = Box::pin(self.try_run(execution, ctx)).await.inspect_err(|error| {
+        let rows = Box::pin(self.find_rows(execution, ctx)).await.inspect_err(|error| {
             tracing::debug!(state = error.state.0, "a row program needs a plan");
             self.runs_to_skip.store(SKIPPED_RUNS, Ordering::Relaxed);
         });
-        rows.ok()
+        Some(StartedProgram { program: self, rows: rows.ok()? })
     }
 
-    async fn try_run(
+    async fn find_rows(
         &self,
         execution: &ExecutionValues<'_>,
         ctx: Option<&QueryContext>,
-    ) -> Result<RecordBatch, Error> {
+    ) -> Result<ProgramRows, Error> {
         let bytes: usize = execution.parameters.iter().map(ScalarValue::size).sum();
         if bytes > PARAMETER_BYTES_MAX {
             return Err(needs_plan("the parameters are too large"));
         }
-        let ProgramRows { count, columns } =
-            self.body.run(ProgramRun { execution: *execution, ctx, last_step: None }).await?;
-        let schema = with_nested_types(&self.columns, &columns);
-        let options = RecordBatchOptions::new().with_row_count(Some(count));
-        Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
+        self.body.run(ProgramRun { execution: *execution, ctx, last_step: None }).await
+    }
+}
+
+/// A program that has found its rows.
+pub struct StartedProgram<'a> {
+    program: &'a RowProgram,
+    rows: ProgramRows,
+}
+
+impl StartedProgram<'_> {
+    /// Returns true if a reader of only the first row would not need all its calls.
+    pub const fn calls_for_later_rows(&self) -> bool {
+        self.program.has_final_calls() && self.rows.count > 1
+    }
+
+    /// Returns true if its calls observe each other, and so run row by row.
+    pub fn is_row_by_row(&self) -> bool {
+        self.program.final_calls.as_ref().is_some_and(|calls| calls.is_row_by_row)
+    }
+
+    /// Notes that a plan takes over, so that the next executions begin with one.
+    pub fn give_up(&self) {
+        self.program.runs_to_skip.store(SKIPPED_RUNS, Ordering::Relaxed);
+    }
+
+    /// Makes the final calls, and returns all rows of the query.
+    pub async fn finish(self, execution: &ExecutionValues<'_>) -> Result<RecordBatch, Error> {
+        let Self { program, mut rows } = self;
+        if let Some(calls) = &program.final_calls {
+            let run = ProgramRun { execution: *execution, ctx: None, last_step: None };
+            rows = Box::pin(calls.run(rows, run)).await?;
+        }
+        let schema = with_nested_types(&program.columns, &rows.columns);
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.count));
+        Ok(RecordBatch::try_new_with_options(schema, rows.columns, &options)?)
     }
 }

@@ -7,18 +7,20 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Number of entries after which a new generation begins.
+/// Number of entries after which a new generation usually begins.
 const GENERATION_ENTRIES: usize = 256;
 
-/// A map with at most twice [`GENERATION_ENTRIES`] entries, shared by threads.
-pub struct GenerationCache<K, V>(Mutex<CacheGenerations<K, V>>);
+/// A map with at most two generations of `N` entries, shared by threads.
+pub struct GenerationCache<K, V, const N: usize = GENERATION_ENTRIES>(
+    Mutex<CacheGenerations<K, V>>,
+);
 
 struct CacheGenerations<K, V> {
     current: HashMap<K, V>,
     previous: HashMap<K, V>,
 }
 
-impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
+impl<K: Eq + Hash, V: Clone, const N: usize> GenerationCache<K, V, N> {
     /// Returns the value of a key, and keeps it for another generation.
     pub fn get(&self, key: &K) -> Option<V> {
         let mut entries = self.lock();
@@ -35,8 +37,8 @@ impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
     pub fn insert(&self, key: K, value: V) {
         let mut entries = self.lock();
         let CacheGenerations { current, previous } = &mut *entries;
-        let evicted = (current.len() >= GENERATION_ENTRIES)
-            .then(|| std::mem::replace(previous, std::mem::take(current)));
+        let evicted =
+            (current.len() >= N).then(|| std::mem::replace(previous, std::mem::take(current)));
         current.insert(key, value);
         // Freeing plans takes long, so other threads need not wait for it.
         drop(entries);
@@ -48,13 +50,13 @@ impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
     }
 }
 
-impl<K, V> Default for GenerationCache<K, V> {
+impl<K, V, const N: usize> Default for GenerationCache<K, V, N> {
     fn default() -> Self {
         Self(Mutex::new(CacheGenerations { current: HashMap::new(), previous: HashMap::new() }))
     }
 }
 
-impl<K, V> fmt::Debug for GenerationCache<K, V> {
+impl<K, V, const N: usize> fmt::Debug for GenerationCache<K, V, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GenerationCache").finish_non_exhaustive()
     }
@@ -66,7 +68,7 @@ mod tests {
 
     #[test]
     fn entries_in_use_stay_and_others_go() {
-        let cache = GenerationCache::default();
+        let cache = GenerationCache::<_, _>::default();
         for key in 0..5 * GENERATION_ENTRIES {
             cache.insert(key, key);
             assert_eq!(cache.get(&0), Some(0));

@@ -8,7 +8,6 @@
 mod call_places;
 pub mod copy;
 pub mod definition;
-mod filter_literals;
 pub mod limits;
 pub mod locking_clause;
 mod names;
@@ -16,6 +15,7 @@ mod parsed_size;
 pub mod plpgsql;
 pub mod role;
 pub mod set;
+mod shape_literals;
 pub mod split;
 mod statement;
 mod syntax;
@@ -25,9 +25,9 @@ pub mod tree_walk;
 pub mod value_list;
 
 pub use call_places::{HasEffects, check_call_places};
-pub use filter_literals::FilterLiterals;
 pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;
+pub use shape_literals::{LiteralReach, ShapeLiterals, without_outer_comments};
 pub use split::{split, token_end};
 pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,

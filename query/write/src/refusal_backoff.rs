@@ -21,6 +21,8 @@ pub enum WriteAssumption {
     NoCompetitor,
     /// The row with its key exists, and no other transaction holds it.
     FreeRow,
+    /// It assigns each unique key its old value.
+    SameKeys,
 }
 
 type SkippedWrites = BTreeMap<(TableId, WriteAssumption), u32>;

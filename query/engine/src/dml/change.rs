@@ -29,17 +29,18 @@ mod unplanned;
 
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};
 
+use arrow::array::RecordBatch;
 use cagg_delete::CaggDelete;
 pub(crate) use conflict_retries::Attempts;
 use copied_tables::CopiedTables;
-use datafusion::common::ScalarValue;
+use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_distributed::Snapshot;
 use hypertide_meta::{Image, catalog::Table};
-use hypertide_planner::query_plan::QueryPlan;
+use hypertide_planner::{query_plan::QueryPlan, reusable_query::in_batches};
 use hypertide_runtime::{Error, TransactionStatus, access::ChangeRights};
 use hypertide_sql::{
     binder::{
-        statement::{Action, BoundChange, BoundStatement, Part},
+        statement::{Action, BoundChange, BoundStatement, Part, is_literal_insert},
         tree::BoundQuery,
     },
     parser::{
@@ -64,7 +65,11 @@ use crate::{
         frame::CatalogUse,
         plan_query,
         resolve_table::{find_named, for_writers},
-        statement_cache::changes::{CompiledChange, PartPrograms},
+        statement_cache::{
+            StatementHit,
+            changes::{CompiledChange, PartPrograms},
+            shapes::StatementShapes,
+        },
         transaction_block::LentWriter,
         write_id::IdentifiedWrites,
         write_needs::WriteNeeds,
@@ -85,6 +90,8 @@ pub(crate) struct TableChange<'a> {
     pub(crate) is_changed_already: bool,
     /// `None` unless the statement is compiled.
     pub(crate) programs: Option<&'a PartPrograms>,
+    /// The rows of its source, if its program has computed them ahead.
+    pub(crate) computed: Option<RecordBatch>,
 }
 
 /// Rows that a part of a statement changed.
@@ -109,6 +116,19 @@ impl<'a> TableChange<'a> {
             deadline: frame.deadline,
             is_changed_already: false,
             programs: None,
+            computed: None,
+        }
+    }
+
+    /// Returns the rows of the source without a plan; `None` if it needs one.
+    pub(crate) async fn run_source(&self) -> Result<Option<SendableRecordBatchStream>, Error> {
+        match &self.computed {
+            Some(rows) => Ok(Some(in_batches(rows.clone()))),
+            None => {
+                self.frame
+                    .run_program(self.programs.and_then(|own| own.source.as_ref()), self.values)
+                    .await
+            }
         }
     }
 
@@ -286,19 +306,11 @@ async fn run_planned(
     let mut writer = session.take_writer()?;
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
-    let frame = explained::record_attempt(session, prepared, frame);
-    // A list of values is no part of the bound statement.
-    let cached = match literals_of(ast) {
-        Some(_) => None,
-        None => session.borrow_change(&frame, prepared, ast, compile_parts).await,
-    };
-    let (mut compiled, loan) = match cached {
-        Some((compiled, loan)) => (compiled, Some(loan)),
-        None => {
-            let bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
-            (CompiledChange { bound, programs: Vec::new() }, None)
-        }
-    };
+    let mut frame = explained::record_attempt(session, prepared, frame);
+    let (mut compiled, hit) =
+        borrow_or_bind(StatementShapes::of(session, prepared, ast), &mut frame, ast, values)
+            .await?;
+    let values = hit.as_ref().map_or(values.into(), |hit| hit.values(values));
     let _abandon_calls = frame.link.abandoned.drop_guard_ref();
     let copies =
         begin_parts(session, &frame, &compiled.bound, &mut writer, identified.as_mut()).await?;
@@ -320,24 +332,54 @@ async fn run_planned(
     let mut statement = RunningStatement {
         triggers: &mut triggers,
         frame: &frame,
-        values: loan.as_ref().and_then(|loan| loan.literals.as_deref()).unwrap_or(values),
+        values: &values,
         deadline,
         literals: literals_of(ast),
         written: BTreeSet::new(),
         programs: None,
     };
     let CompiledChange { bound, programs } = &mut compiled;
-    let result = statement.run_parts(session, &mut writer, bound, programs).await?;
-    copies.note();
-    let acted = run_actions(session, &mut writer, std::mem::take(statement.triggers)).await;
-    acted.inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
-    result.check_columns(prepared)?;
-    let written = writer.end_postponed(deadline).await;
-    written.inspect_err(|_| statement.end_attempt(&mut writer, &bound.body, false))?;
-    if let Some(loan) = &loan {
-        loan.give_back(compiled);
+    let running = async {
+        let result = statement.run_parts(session, &mut writer, bound, programs).await?;
+        copies.note();
+        let acted = run_actions(session, &mut writer, std::mem::take(statement.triggers)).await;
+        acted
+            .inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
+        result.check_columns(prepared)?;
+        let written = writer.end_postponed(deadline).await;
+        written
+            .inspect_err(|_| statement.end_attempt(&mut writer, &bound.body, false))
+            .map(|()| result)
+    };
+    let result = running.await;
+    if let Some(hit) = hit.as_ref().filter(|hit| result.is_ok() || hit.entry.functions.is_empty()) {
+        hit.give_back(compiled);
     }
-    finish(session, prepared, writer, result, identified).await
+    finish(session, prepared, writer, result?, identified).await
+}
+
+/// Returns an instance of a statement from the cache, or else binds it for this execution.
+async fn borrow_or_bind(
+    shapes: Option<StatementShapes<'_>>,
+    frame: &mut Frame,
+    ast: &Ast,
+    values: &[ScalarValue],
+) -> Result<(CompiledChange, Option<StatementHit>), Error> {
+    if let Some(shapes) = shapes
+        && let Some((compiled, hit)) = shapes.borrow_change(frame, compile_parts).await
+    {
+        let source = compiled.programs.last().and_then(|part| part.source.as_ref());
+        // A plan would take values of sequences before it meets a literal that does not fit its column.
+        if hit.entry.functions.link(frame)
+            && (!is_literal_insert(ast)
+                || frame.start_program(source, &hit.values(values)).await.is_some())
+        {
+            return Ok((compiled, Some(hit)));
+        }
+        hit.give_back(compiled);
+    }
+    let bound = plan_query::bind_change(frame, ast, frame.declared_parameters()).await?;
+    Ok((CompiledChange { bound, programs: Vec::new() }, None))
 }
 
 /// Returns the snapshot of a statement; `None` if it has updated its row in the buffer instead.
@@ -479,17 +521,6 @@ pub(crate) async fn describe(
         return Ok((query.parameters, None));
     }
     let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
-    let query = match bound.body {
-        Part::Query(query) => Some(query),
-        Part::Lock(_) => unreachable!("only steps lock rows"),
-        Part::Change(change) => change.returning.map(|returning| returning.query),
-    };
-    let columns = match query {
-        None => None,
-        Some(query) => {
-            let values = plan_query::nulls(&bound.parameters)?;
-            Some(plan_query::plan_bound(frame, query, &values).await?.columns())
-        }
-    };
+    let columns = plan_query::describe_result(frame, &bound).await?;
     Ok((bound.parameters, columns))
 }

@@ -15,6 +15,7 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
+use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -35,9 +36,7 @@ use super::{
 };
 use crate::{
     session::{
-        Frame,
-        compiled::CompiledInsert,
-        plan_query,
+        Frame, plan_query,
         resolve_table::{called_sequence, default_of},
         sequences,
     },
@@ -54,7 +53,8 @@ pub(crate) async fn insert(
     mut firing: Option<TriggerFiring<'_>>,
 ) -> Result<ChangedRows, Error> {
     let TableChange { frame, table, .. } = change;
-    let policy = policy_of(table, insertion.conflict.as_ref())?;
+    let update = change.programs.and_then(|own| own.update.as_ref());
+    let policy = compiled_policy(table, insertion.conflict.as_ref(), update)?;
     let mut sink = InsertSink::new(change, writer, policy.as_ref(), returning);
     match &insertion.rows {
         None => {
@@ -63,8 +63,7 @@ pub(crate) async fn insert(
                 .await?;
         }
         Some(query) => {
-            let program = change.programs.and_then(|own| own.source.as_ref());
-            let stream = match frame.run_program(program, change.values).await {
+            let stream = match change.run_source().await? {
                 Some(rows) => rows,
                 None => change.plan(query.clone()).await?.execute_for_insert(&frame.ctx).await?,
             };
@@ -141,11 +140,15 @@ fn no_arbiter(table: &Table, arbiter: &Arbiter) -> Error {
     )
 }
 
-/// Like [`policy_of`], for a compiled statement.
-pub(crate) fn compiled_policy(insert: &CompiledInsert) -> Result<Option<Policy>, Error> {
-    let mut policy = policy_of(&insert.table, insert.conflict.as_ref())?;
+/// Like [`policy_of`], with the compiled query of DO UPDATE.
+pub(crate) fn compiled_policy(
+    table: &Table,
+    conflict: Option<&Conflict>,
+    query: Option<&Arc<CompiledQuery>>,
+) -> Result<Option<Policy>, Error> {
+    let mut policy = policy_of(table, conflict)?;
     if let Some(Policy::Update(update)) = &mut policy {
-        update.compiled.clone_from(&insert.update);
+        update.compiled = query.cloned();
     }
     Ok(policy)
 }

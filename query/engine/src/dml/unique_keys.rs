@@ -43,7 +43,7 @@ use datafusion::{
 };
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_planner::compiled_expression::CompiledQuery;
-use hypertide_proto::ids::Generation;
+use hypertide_proto::{ids::Generation, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::ConflictUpdate;
 use hypertide_storage::Tombstone;
@@ -193,7 +193,10 @@ impl Keyed<'_> {
             }
             return Ok(rows);
         }
-        let taken = Box::pin(self.try_take_existing(keys, writer, &rows, firing.is_some())).await?;
+        let needs_old_rows = firing
+            .as_ref()
+            .is_some_and(|own| own.uses_table() || own.fires_before(TriggerEvent::Update));
+        let taken = Box::pin(self.try_take_existing(keys, writer, &rows, needs_old_rows)).await?;
         let (old, newest) = match &taken {
             Some((old, _)) => (old.clone(), None),
             None => self.find_conflicts(keys, writer, &rows).await?,
@@ -201,11 +204,8 @@ impl Keyed<'_> {
         let fates = self.settled_fates(keys, writer, &rows, &old).await?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let mut updated = self.changed(keys, &old, &rows, &fates.updated).await?;
-        let mut keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
         if let Some(firing) = &mut firing {
             Box::pin(self.fire_before_update(writer, firing, &mut updated)).await?;
-            keeps_keys &=
-                !sets_key(self.table, &differing_columns(&updated.gone, &updated.changed));
         }
         let before = updated.gone.columns();
         updated.changed =
@@ -215,10 +215,8 @@ impl Keyed<'_> {
         }
         let UpdatedRows { gone, changed, excluded } = updated;
         self.written.charge()?;
-        if self.bulk.is_some() {
-            // ORMs assign each key its old value.
-            keeps_keys = !sets_key(self.table, &differing_columns(&gone, &changed));
-        }
+        // ORMs assign each key its old value.
+        let keeps_keys = !sets_key(self.table, &differing_columns(&gone, &changed));
         if !keeps_keys && changed.num_rows() > 0 {
             let others = (std::slice::from_ref(&gone), &inserted);
             check_free(self.frame, self.table, writer, others, &changed).await?;
@@ -228,8 +226,11 @@ impl Keyed<'_> {
         let written =
             in_statement_order((&inserted, &fates.inserted), (&changed, &excluded), are_updated)?;
         if let Some((_, chunk)) = taken {
-            Box::pin(writer.put_taken_row(self.table, chunk, &written, deadline)).await?;
-            return Ok(written);
+            if keeps_keys {
+                Box::pin(writer.put_taken_row(self.table, chunk, &written, deadline)).await?;
+                return Ok(written);
+            }
+            writer.note_changed_key(self.table);
         }
         let locks = match excluded.len() < fates.updated.len() {
             true => self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?,
@@ -251,7 +252,7 @@ impl Keyed<'_> {
         Ok(written)
     }
 
-    /// Builds the tombstones for the rows that DO UPDATE replaces.
+    /// Builds the tombstones for the rows that DO UPDATE replaces. As in PostgreSQL, assigning a key blocks FOR KEY SHARE, whatever its value.
     async fn take_rows(
         &self,
         writer: &mut Writer,
@@ -270,7 +271,7 @@ impl Keyed<'_> {
         let matched = Matched::by(gone, identifying_positions(self.table, key));
         let mut tombstones =
             taking(later.as_ref().unwrap_or(self.frame), self.table, &matched).await?;
-        if keeps_keys {
+        if keeps_keys && !sets_key(self.table, &update.clause.assigned) {
             share_keys(self.frame, &mut tombstones);
         }
         Ok(tombstones)

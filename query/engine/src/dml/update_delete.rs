@@ -44,7 +44,10 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules, unique_keys,
 };
-use crate::session::{plan_query::in_column_type, write_needs::WriteNeeds};
+use crate::{
+    session::{plan_query::in_column_type, write_needs::WriteNeeds},
+    triggers::differing_columns,
+};
 
 /// Replaces rows by their new versions. Returns these only for RETURNING.
 pub(crate) async fn update(
@@ -61,10 +64,15 @@ pub(crate) async fn update(
     if matched.is_bulk {
         replacement.use_spool(Box::pin(predicate_delete::find(&reading)).await?).await?;
     }
+    let assigns_key = unique_keys::sets_key(&change.table, &rows.assigned);
+    let mut changes_key = false;
     while let Some(old) = matched.rows.try_next().await? {
         let new = new_versions(&change.table, &old, &rows.assigned, change.frame.zone)?;
         let new =
             row_rules::enforce_changed(change.frame, &change.table, old.columns(), new).await?;
+        // ORMs assign each key its old value.
+        changes_key |=
+            assigns_key && unique_keys::sets_key(&change.table, &differing_columns(&old, &new));
         writer.note_updated(&change.table, &old, &new).await?;
         let others = old.columns().split_at(all + rows.assigned.len()).1;
         replacement.count_rows(&beside(&new, others)?, returning).await?;
@@ -72,7 +80,7 @@ pub(crate) async fn update(
         replacement.add_new(new).await?;
     }
     let spares = reading.restore_spared(&mut replacement).await?;
-    replacement.write(writer, spares || unique_keys::sets_key(&change.table, &rows.assigned)).await
+    replacement.write(writer, spares || changes_key).await
 }
 
 /// Returns rows after an update. `rows` has the columns of the table, then new values for those at the positions `assigned`.

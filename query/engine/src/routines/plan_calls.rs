@@ -4,11 +4,11 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, Mutex, Weak, atomic::Ordering},
 };
 
 use arrow::{
-    array::{ArrayRef, AsArray as _, StringArray, new_empty_array},
+    array::{ArrayRef, AsArray as _, RecordBatch, StringArray, new_empty_array},
     compute::{cast, concat},
     datatypes::{DataType, Fields, SchemaRef},
 };
@@ -21,8 +21,10 @@ use hypertide_planner::{
     catalog_function::{
         CallEffects, CatalogFunction,
         lock_calls::{calls_locks, misplaced_call},
+        state_use::StateUse,
     },
     query_plan::QueryPlan,
+    row_program::StartedProgram,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{RowsTable, tree::BoundQuery};
@@ -39,6 +41,7 @@ use crate::{
     session::{
         Frame,
         change_setting::call_set_config,
+        frame::CatalogUse,
         plan_query::plan_bound,
         routine_code::RoutineCode,
         routines::{
@@ -49,6 +52,7 @@ use crate::{
             value::size_of_values,
         },
         sequences::wait_for,
+        statement_cache::function_slots::SlotSource,
     },
     statements::transaction::AtomicStatement,
 };
@@ -85,32 +89,51 @@ impl LastFailure {
 impl Frame {
     /// Returns the function by which the plans of this statement call a routine. Its arguments are the inputs, and a set is a list.
     pub(crate) fn routine_udf(&self, code: Arc<RoutineCode>) -> Arc<ScalarUDF> {
-        let role = self.rights.name().to_owned();
         // GROUP BY recognises equal calls by the identity of their functions.
-        let is_same = |bound: &&BoundRoutine| bound.code == code && bound.role == role;
-        if let Some(known) =
-            lock(&self.link.bound).iter().filter(is_same).find_map(|bound| bound.udf.upgrade())
-        {
+        let is_same =
+            |bound: &&BoundRoutine| bound.code == code && bound.role == self.rights.name();
+        let known = match &self.slots {
+            Some(slots) => slots.slot_of(&code),
+            None => {
+                lock(&self.link.bound).iter().filter(is_same).find_map(|bound| bound.udf.upgrade())
+            }
+        };
+        if let Some(known) = known {
             return known;
         }
+        let catalog = &self.snapshot.image.catalog;
+        // A call reports the errors of the body, which may be a lack of memory.
+        let effects = compile(&self.link.routines.shared, &self.engine, &code)
+            .inspect_err(|_| self.note_catalog_use(CatalogUse::Content))
+            .map_or(CallEffects::None, |routine| effects_of(&routine, catalog));
+        let udf = self.link_routine(
+            &code,
+            effects,
+            Some(use_of_body(catalog, &code.body, code.is_volatile)),
+        );
+        self.slot_or_function(SlotSource::Routine(code, effects), udf)
+    }
+
+    /// Creates the function of a routine, and notes that the statement calls it. One for a slot needs no `state`, which the slot has.
+    pub(crate) fn link_routine(
+        &self,
+        code: &Arc<RoutineCode>,
+        effects: CallEffects,
+        state: Option<StateUse>,
+    ) -> Arc<ScalarUDF> {
         let routines = &self.link.routines;
-        // A call reports the errors of the body.
-        let effects = compile(&routines.shared, &self.engine, &code)
-            .map_or(CallEffects::None, |routine| {
-                effects_of(&routine, &self.snapshot.image.catalog)
-            });
         // The optimizer computes calls with constant arguments even in branches that no row takes, so a recursion would not end.
         let is_foldable = !code.is_volatile
             && effects == CallEffects::None
-            && !routines.scope.as_ref().is_some_and(|scope| scope.is_within(&code));
-        let result = result_arrow_type(&code, &|declared| self.user_types().base_type(declared));
+            && !routines.scope.as_ref().is_some_and(|scope| scope.is_within(code));
+        let result = result_arrow_type(code, &|declared| self.user_types().base_type(declared));
         let mut declared = result.clone().unwrap_or(DataType::Struct(Fields::empty()));
         if result.is_none() && code.returns_set {
             declared = DataType::new_list(declared, true);
         }
         let frame = self.clone();
         let failure = LastFailure::default();
-        let called = Arc::clone(&code);
+        let called = Arc::clone(code);
         let apply = move |arguments: &[ArrayRef], rows: usize| match &result {
             None => Err(DataFusionError::from(unknown_record())),
             Some(result) if rows == 0 => Ok(new_empty_array(result)),
@@ -124,9 +147,15 @@ impl Frame {
             Arc::new(apply),
             is_foldable,
             effects,
-            Some(use_of_body(&self.snapshot.image.catalog, &code.body, code.is_volatile)),
+            state.clone(),
         ));
-        self.note_bound_routine(BoundRoutine { code, role, udf: Arc::downgrade(&udf), effects });
+        lock(&self.link.bound).push(BoundRoutine {
+            code: Arc::clone(code),
+            role: self.rights.name().to_owned(),
+            // The binder must not find a function without its state.
+            udf: state.map_or_else(Weak::new, |_| Arc::downgrade(&udf)),
+            effects,
+        });
         udf
     }
 
@@ -304,6 +333,31 @@ pub(crate) async fn run_to_end(
     session.routines.has_written_ahead =
         reader_of_writes().is_some() && plan.calls_for_later_rows();
     result
+}
+
+/// Like [`run_to_end`], for a program whose reader needs all its calls.
+pub(crate) async fn finish_with_calls(
+    session: &mut Session,
+    frame: &Frame,
+    program: StartedProgram<'_>,
+    values: &[ScalarValue],
+) -> Result<RecordBatch, Error> {
+    let rows = session.serve_calls(frame, Box::pin(frame.finish_program(program, values))).await;
+    session.routines.has_written_ahead = false;
+    rows
+}
+
+/// Returns true if the reader of the running query needs all calls of a program, and else gives the program up. The loop of a routine may end early.
+pub(crate) fn needs_all_calls(session: &Session, program: &StartedProgram<'_>) -> bool {
+    let needs_all = match session.current.demand {
+        RowDemand::First(0) | RowDemand::AtLeast(0) => false,
+        RowDemand::All if session.routines.scope.is_none() => true,
+        _ => !program.calls_for_later_rows(),
+    };
+    if !needs_all {
+        program.give_up();
+    }
+    needs_all
 }
 
 fn count_writes(frame: &Frame) -> usize {

@@ -17,30 +17,30 @@ pub(crate) mod trigger_value;
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_planner::{
-    compiled_expression::ExecutionValues, reusable_query::single_batch, row_program::RowProgram,
+    compiled_expression::ExecutionValues,
+    reusable_query::in_batches,
+    row_program::{RowProgram, StartedProgram},
 };
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, generation_cache::GenerationCache};
-use hypertide_sql::parser::value_list::TemplateText;
 
+use self::table_rules::CompiledRules;
 pub(crate) use self::{
     cell_values::EvaluatedCells,
-    compiled_insert::CompiledInsert,
+    compiled_insert::{CompiledInsert, reads_running_clock},
     key_programs::{KeyLookups, KeyProgram, KeyPrograms},
-    listed_insert::ListedInsert,
+    listed_insert::{InsertTemplate, ListedInsert},
     table_rules::RuleKind,
 };
-use self::{listed_insert::InsertTemplate, table_rules::CompiledRules};
 use super::Frame;
 use crate::Session;
 
-/// The caches of an access node.
+/// The compiled parts of tables.
 #[derive(Debug, Default)]
 pub struct CompiledWrites {
-    /// `None` for a template that does not parse.
-    templates: GenerationCache<TemplateText, Option<Arc<InsertTemplate>>>,
     /// Rules by their table, their kind and the text of a style.
     rules: GenerationCache<(TableId, RuleKind, String), Arc<CompiledRules>>,
     /// Keys by their table and the text of a style.
@@ -56,6 +56,7 @@ impl Session {
     pub(crate) fn execution<'a>(&'a self, parameters: &'a [ScalarValue]) -> ExecutionValues<'a> {
         ExecutionValues {
             parameters,
+            functions: &[],
             transaction_start: self.transaction_start(),
             statement_start: self.current.began.timestamp_micros(),
             queries: &self.engine.queries,
@@ -68,6 +69,7 @@ impl Frame {
     pub(crate) fn execution<'a>(&'a self, parameters: &'a [ScalarValue]) -> ExecutionValues<'a> {
         ExecutionValues {
             parameters,
+            functions: &self.functions,
             transaction_start: self.transaction_start,
             statement_start: self.statement.began.timestamp_micros(),
             queries: &self.engine.queries,
@@ -79,8 +81,32 @@ impl Frame {
         &self,
         program: Option<&RowProgram>,
         parameters: &[ScalarValue],
-    ) -> Option<SendableRecordBatchStream> {
-        program?.run(&self.execution(parameters), Some(&self.ctx)).await.map(single_batch)
+    ) -> Result<Option<SendableRecordBatchStream>, Error> {
+        let Some(started) = self.start_program(program, parameters).await else { return Ok(None) };
+        Ok(Some(in_batches(self.finish_program(started, parameters).await?)))
+    }
+
+    /// The part of [`Self::run_program`] that has no effects.
+    pub(crate) async fn start_program<'p>(
+        &self,
+        program: Option<&'p RowProgram>,
+        parameters: &[ScalarValue],
+    ) -> Option<StartedProgram<'p>> {
+        // EXPLAIN ANALYZE shows plans.
+        let program = program.filter(|_| self.ctx.statement().recorder.is_none());
+        program?.start(&self.execution(parameters), Some(&self.ctx)).await
+    }
+
+    /// The rest of it.
+    pub(crate) async fn finish_program(
+        &self,
+        program: StartedProgram<'_>,
+        parameters: &[ScalarValue],
+    ) -> Result<RecordBatch, Error> {
+        if program.is_row_by_row() {
+            self.note_ordered_calls();
+        }
+        program.finish(&self.execution(parameters)).await
     }
 }
 

@@ -87,11 +87,11 @@ pub struct Engine {
     pub queries: Arc<WorkerPool>,
     /// Rules and configuration that every statement shares.
     pub planner: Arc<PlannerSetup>,
-    /// Queries by their text.
+    /// Statements by their shapes.
     pub statements: Arc<StatementCache>,
     /// A bit for each of the last eight read barriers of cached queries, set if it found the local catalog outdated.
     pub outdated_barriers: Arc<AtomicU8>,
-    /// INSERT statements and rules of tables that need no plan.
+    /// Rules and keys of tables that need no plan.
     pub compiled: Arc<CompiledWrites>,
     /// Data nodes that failed recently.
     pub suspects: Suspects,

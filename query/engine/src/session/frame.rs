@@ -9,7 +9,9 @@ use std::{
     time::Instant,
 };
 
-use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
+use datafusion::{
+    datasource::MemTable, execution::memory_pool::MemoryConsumer, logical_expr::ScalarUDF,
+};
 use hypertide_distributed::{Snapshot, StatementContext};
 use hypertide_meta::{
     Image,
@@ -29,7 +31,10 @@ use hypertide_system_catalog::{
 };
 use uuid::Uuid;
 
-use super::{CurrentStatement, routines::plan_link::PlanLink, session_functions::SessionFacts};
+use super::{
+    CurrentStatement, routines::plan_link::PlanLink, session_functions::SessionFacts,
+    statement_cache::function_slots::OpenSlots,
+};
 use crate::{Engine, Session};
 
 /// Setting that turns off push-down to data nodes.
@@ -87,6 +92,10 @@ pub(crate) struct Frame {
     pub(super) facts: Arc<SessionFacts>,
     /// The way back to the session, for calls of routines.
     pub(crate) link: Arc<PlanLink>,
+    /// Set while a statement is bound for many executions.
+    pub(crate) slots: Option<Arc<OpenSlots>>,
+    /// The functions for the slots of a compiled statement. They hold a copy of the frame without them.
+    pub(super) functions: Vec<Arc<ScalarUDF>>,
     /// Strongest use that binding has made of the catalog so far.
     catalog_use: Arc<Mutex<CatalogUse>>,
     computed: Arc<Mutex<BTreeMap<String, Arc<MemTable>>>>,
@@ -154,6 +163,8 @@ impl Frame {
             facts: Arc::new(SessionFacts::of(session)),
             link: Arc::new(PlanLink::of(session)),
             is_batch: session.routines.scope.as_ref().is_some_and(|scope| scope.code.is_batch),
+            slots: None,
+            functions: Vec::new(),
             catalog_use: Arc::default(),
             computed: Arc::new(Mutex::new(
                 session
@@ -197,7 +208,7 @@ impl Frame {
         Self { catalog_use: Arc::default(), ..self }
     }
 
-    pub(super) fn note_catalog_use(&self, new: CatalogUse) {
+    pub(crate) fn note_catalog_use(&self, new: CatalogUse) {
         let mut known = self.catalog_use.lock().unwrap_or_else(PoisonError::into_inner);
         *known = new.max(*known);
     }
@@ -205,7 +216,9 @@ impl Frame {
     /// Warns the client, once for the statement. No cache keeps its bound query, since a hit would skip the warning.
     pub(crate) fn warn(&self, message: String) {
         self.note_catalog_use(CatalogUse::Content);
-        self.facts.waiter.warn_once(message);
+        if !self.slots.as_ref().is_some_and(|slots| slots.is_silent) {
+            self.facts.waiter.warn_once(message);
+        }
     }
 
     /// Returns the types that users have defined.

@@ -11,6 +11,7 @@ use std::sync::{Arc, atomic::Ordering};
 use arrow::{
     array::{ArrayRef, RecordBatch},
     compute::concat,
+    datatypes::SchemaRef,
 };
 use datafusion::{common::ScalarValue, error::DataFusionError};
 use hypertide_meta::catalog::Table;
@@ -24,8 +25,8 @@ use hypertide_sql::{
         self, Assignment, Binder, ValuePlace, label_results,
         schema::Schema as _,
         statement::{
-            BoundStatement, Part, Returning, RowRule, TemporalLiteral, bind_statement,
-            is_literal_insert,
+            BoundStatement, Part, Returning, RowRule, TemporalLiteral, bind_reusable_statement,
+            bind_statement, is_literal_insert,
         },
         tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
     },
@@ -253,8 +254,9 @@ pub(crate) async fn bind_change(
     if !is_literal_insert(ast) {
         query_task::charge_plans(&frame.ctx, ast)?;
     }
-    bind(frame, ast.clone(), parameters, |ast, schema, environment| {
-        let mut bound = bind_statement(ast, schema, environment)?;
+    let bind_parts = if frame.slots.is_some() { bind_reusable_statement } else { bind_statement };
+    bind(frame, ast.clone(), parameters, move |ast, schema, environment| {
+        let mut bound = bind_parts(ast, schema, environment)?;
         let shown = match &mut bound.body {
             Part::Query(query) => Some(query),
             Part::Lock(_) => unreachable!("only steps lock rows"),
@@ -267,6 +269,15 @@ pub(crate) async fn bind_change(
         Ok(bound)
     })
     .await
+}
+
+/// Returns the columns of the rows that a change returns.
+pub(crate) async fn describe_result(
+    frame: &Frame,
+    bound: &BoundStatement,
+) -> Result<Option<SchemaRef>, Error> {
+    let Some(query) = bound.result() else { return Ok(None) };
+    Ok(Some(plan_bound(frame, query.clone(), &nulls(&bound.parameters)?).await?.columns()))
 }
 
 /// Looks up the tables of a syntax tree, and binds it with them on the query threads.

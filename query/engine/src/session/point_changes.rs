@@ -41,13 +41,12 @@ pub(crate) struct PointPlan {
 #[derive(Debug)]
 pub(crate) struct PointProgram {
     pub(crate) key: RowKey,
-    /// Tests the condition, and computes the old columns followed by the new values.
-    pub(crate) query: CompiledQuery,
+    /// Tests the condition, and computes the old columns followed by the new values. `None` unless that is all its work: it
+    /// has no RETURNING, and concerns no key, rule, foreign key or trigger.
+    pub(crate) plain_query: Option<CompiledQuery>,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
-    /// True if `query` is all its work: it has no RETURNING, and concerns no rule, foreign key or trigger.
-    pub(crate) is_plain: bool,
-    /// True if its rules or triggers may read other rows.
+    /// True if its expressions, rules or triggers may read other rows.
     pub(crate) may_read_rows: bool,
 }
 

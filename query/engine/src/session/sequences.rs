@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
@@ -17,6 +18,7 @@ use arrow::{
     datatypes::{Int64Type, Schema, UInt32Type},
 };
 use datafusion::datasource::MemTable;
+use futures::FutureExt as _;
 use hypertide_distributed::Snapshot;
 use hypertide_meta::{
     Image,
@@ -75,7 +77,7 @@ struct CallCounts {
 }
 
 impl SequenceCalls {
-    fn bound_defaults(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(super) fn bound_defaults(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.defaults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -267,7 +269,10 @@ pub(super) fn nextval(
         {
             check_either(&frame.rights, Right::Update, sequence)?;
         }
-        values.extend(wait_for(next_values(frame, sequence, same.len()))?.into_iter().map(Some));
+        let mut taking = pin!(next_values(frame, sequence, same.len()));
+        // The reserves usually have the values, so that no other thread has to take over.
+        let taken = taking.as_mut().now_or_never().unwrap_or_else(|| wait_for(taking))?;
+        values.extend(taken.into_iter().map(Some));
     }
     Ok(values.into())
 }

@@ -59,7 +59,8 @@ use super::{
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     routine_bodies::QueryBodies,
     routine_code::RoutineCode,
-    sequences, session_functions,
+    sequences,
+    statement_cache::function_slots::SlotSource,
 };
 
 /// SQLSTATE of a table that does not exist.
@@ -320,10 +321,9 @@ impl Schema for SessionSchema<'_> {
             self.frame.note_catalog_use(CatalogUse::Definitions);
             snapshot.image.catalog.routines().next()?;
         }
-        let found = session_functions::find(name, self.frame)
-            .or_else(|| pg_catalog::find_function(name, || self.frame.session_catalog()))?;
-        let udf = Arc::new(found.udf);
-        self.frame.note_catalog_use(CatalogUse::Content);
+        let found = self.frame.built_in_function(name)?;
+        let udf =
+            self.frame.slot_or_function(SlotSource::BuiltIn(name.to_owned()), Arc::new(found.udf));
         if let Some(ConversionTypes { argument, result }) = found.conversion {
             return Some(SessionFunction { udf, arguments: vec![argument], result });
         }

@@ -1,6 +1,6 @@
 //! Determines the parameter types and result columns of a statement without running it.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 
 use arrow::datatypes::SchemaRef;
 use hypertide_runtime::Error;
@@ -18,7 +18,7 @@ use crate::{
     Session,
     admin::{call, call::TakenCalls, registry::is_administrative},
     dml::change,
-    session::{Frame, plan_query},
+    session::{Frame, plan_query, statement_cache::shapes::StatementShapes},
 };
 
 /// Parameter types, and the result columns if the statement returns rows.
@@ -37,7 +37,7 @@ pub(crate) async fn describe(
 ) -> Result<Description, Error> {
     let (parameters, columns) = match statement {
         Statement::Call(function) if !is_administrative(&function.name) => {
-            Box::pin(query::user_call::describe(session, function, hints)).await?
+            describe_tree(session, &Ast::Call(Function::clone(function)), sql, hints).await?
         }
         Statement::Call(function) => (procedure_parameters(function, hints)?, None),
         Statement::Query(tree) | Statement::Explain(tree) => {
@@ -102,7 +102,7 @@ pub(crate) async fn describe(
     Ok((parameters, columns))
 }
 
-/// Describes a query, a change of rows, or the EXPLAIN of either.
+/// Describes a query, a change of rows, the EXPLAIN of either, or the CALL of a user's procedure.
 async fn describe_tree(
     session: &mut Session,
     ast: &Ast,
@@ -113,12 +113,15 @@ async fn describe_tree(
     // and planning is repeated with a current snapshot.
     let near = session.near_snapshot();
     let frame = session.frame_of(near)?;
-    if let Some(description) = query::describe_cached(session, &frame, sql, ast, hints) {
+    if let Some(description) = describe_cached(session, &frame, sql, ast, hints) {
         return Ok(description);
     }
     match plan(&frame, ast, hints).await {
-        Ok((parameters, columns)) if matches!(ast, Ast::Query(_)) && !parameters.is_empty() => {
-            session.note_inferred_types(sql, hints, &parameters, &frame.snapshot.image.catalog);
+        Ok((parameters, columns)) => {
+            let inferred = parameters.iter().copied().map(Some).collect();
+            if let Some(shapes) = StatementShapes::of_text(session, sql, ast, inferred) {
+                shapes.note_description(&frame.snapshot.image.catalog, hints, columns.as_ref());
+            }
             Ok((parameters, columns))
         }
         Err(error) if error.state.0.starts_with("42") => {
@@ -129,7 +132,33 @@ async fn describe_tree(
     }
 }
 
+/// Describes a statement if the cache has it.
+fn describe_cached(
+    session: &Session,
+    frame: &Frame,
+    sql: &str,
+    ast: &Ast,
+    hints: &[Option<PgType>],
+) -> Option<Description> {
+    let shapes = StatementShapes::of_text(session, sql, ast, hints.to_vec())?;
+    let (_, hit) = shapes
+        .find(&frame.snapshot.image.catalog)
+        .filter(|(_, hit)| hit.entry.is_valid_at(&frame.snapshot))?;
+    let Some(query) = hit.entry.query() else {
+        return Some((hit.parameters().to_vec(), hit.entry.columns.get()?.clone()));
+    };
+    if let Some(scan) =
+        query.scan.as_ref().filter(|_| hit.parameters().is_empty() && !hit.literals.is_empty())
+    {
+        scan.lower_conditions(&plan_query::lowering_environment(frame, &hit.literals))?;
+    }
+    Some((hit.parameters().to_vec(), Some(Arc::clone(query.columns()))))
+}
+
 async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Description, Error> {
+    if let Ast::Call(call) = ast {
+        return query::user_call::describe(frame, call, hints).await;
+    }
     if first_change(ast).is_some() || first_lock(ast).is_some() {
         return change::describe(frame, ast, hints).await;
     }

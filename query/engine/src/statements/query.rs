@@ -7,14 +7,17 @@ pub(super) mod user_call;
 
 use std::{ops::ControlFlow, sync::Arc};
 
-pub(crate) use cached_execution::describe_cached;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use explain::Explain;
 pub(crate) use explain::explain_schema;
 use hypertide_planner::query_plan::QueryPlan;
 use hypertide_runtime::Error;
-use hypertide_sql::parser::{explained_change, tree_walk::walk_relations, unsupported_statement};
-use sqlparser::ast::{Function, SetExpr, Statement as Ast};
+use hypertide_sql::parser::{
+    explained_change, table_name,
+    tree_walk::{WalkStep, walk, walk_relations},
+    unsupported_statement,
+};
+use sqlparser::ast::{DataType, Expr, Function, SetExpr, Statement as Ast};
 
 use super::{
     run::uncounted_rows, stale_snapshot_retry::StaleSnapshotRetry, transaction::AtomicStatement,
@@ -75,10 +78,30 @@ async fn run_planned(
     }
     // A local setting lasts for the rest of the statement.
     let sets_config = !calls.is_empty() && calls.iter().all(TakenCalls::only_sets_config);
+    if sets_config && may_repeat && explain.is_none() && only_changes_settings(ast) {
+        session.admit_statement(prepared, ast, &values).await;
+    }
     let statement = AtomicStatement::begin(session, sets_config);
     let result =
         Box::pin(run_after_calls(session, &query, prepared, &values, &calls, explain)).await;
     statement.end(session, result).await
+}
+
+/// Returns true for a query of nothing but `set_config` with given values. The rest of another one is bound with the new settings.
+fn only_changes_settings(query: &Ast) -> bool {
+    let walked = walk(query, |step| {
+        let is_fit = match step {
+            WalkStep::Expr(Expr::Function(call)) => {
+                table_name(&call.name).is_ok_and(|(_, name)| name == "set_config")
+            }
+            WalkStep::Expr(own) => {
+                matches!(own, Expr::Value(_) | Expr::Cast { data_type: DataType::Text, .. })
+            }
+            other => !matches!(other, WalkStep::TableFactor(_)),
+        };
+        if is_fit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    walked.is_continue()
 }
 
 /// Runs the calls that were taken out of a query, and starts the rest.
@@ -146,7 +169,7 @@ async fn run_plain(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    session.admit_statement(prepared, query, &values).await?;
+    session.admit_statement(prepared, query, &values).await;
     if session.repeats_reads() {
         let frame = session.frame().await?;
         let plan = plan_query(&frame, query, &values).await?;

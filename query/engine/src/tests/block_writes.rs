@@ -146,6 +146,37 @@ fn triggers_upserts_and_repeatable_read_also_send_one_part_for_a_row() {
 }
 
 #[test]
+fn calls_and_keys_that_keep_their_values_cost_no_further_part() {
+    let (cluster, mut session) = start(2);
+    for sql in [
+        "CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, version int, who text)",
+        "INSERT INTO t SELECT n, 'm' || n, 0 FROM generate_series(0, 29) n",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for (start, change) in (0..).step_by(5).zip([
+        "UPDATE t SET mail = 'm#', version = 1 WHERE id = #",
+        "UPDATE t SET version = 1, who = current_user WHERE id = #",
+        "INSERT INTO t VALUES (#, 'm#', 1) ON CONFLICT (id) DO UPDATE SET mail = excluded.mail, version = 1 WHERE t.version < excluded.version",
+    ]) {
+        must(&cluster, &mut session, "BEGIN");
+        let parts = (start..start + 5).map(|id| {
+            must(&cluster, &mut session, &change.replace('#', &format!("{id}")));
+            session.block.writer().unwrap().footprint().shares[0].0
+        });
+        let parts: Vec<_> = parts.collect();
+        assert_eq!(parts[4] - parts[1], 3, "{change}: {parts:?}");
+        for id in [start, start + 4] {
+            let shared = cluster.run(&mut cluster.session(), &format!("SELECT FROM t WHERE id = {id} FOR KEY SHARE NOWAIT"));
+            assert_eq!(shared.contains("55P03"), change.starts_with("INSERT"), "{change}: {shared}");
+        }
+        must(&cluster, &mut session, "COMMIT");
+    }
+    let sums = must(&cluster, &mut session, "SELECT count(*), sum(version), count(who) FROM t");
+    assert_eq!(sums, "count|sum|count\n30|15|5\nSELECT 1\n");
+}
+
+#[test]
 fn stable_functions_of_triggers_and_checks_see_the_buffered_rows_of_its_block() {
     let (cluster, mut session) = start(1);
     for sql in [
@@ -236,7 +267,7 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(39) {
+    match below(43) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -270,6 +301,10 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
             "INSERT INTO seen VALUES ({id}, 0), ({other}, 1) ON CONFLICT (id) DO UPDATE SET n = excluded.n + 9 / {third} RETURNING *"
         ),
         37 => format!("DELETE FROM seen WHERE id = {id}"),
+        38 | 39 => format!("UPDATE device SET tag = {other} WHERE id = {id}"),
+        40 | 41 => format!(
+            "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (id) DO UPDATE SET name = excluded.name WHERE parent.amount > 3"
+        ),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
     }
 }

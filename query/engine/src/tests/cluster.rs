@@ -21,7 +21,7 @@ use hypertide_sql::pg_types::{pg_type::PgType, text_output::TextColumn};
 use hypertide_storage::{DataNode, NodeConfig, StoreConfig};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, runtime::Runtime, task::JoinHandle};
-use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::server::TcpIncoming;
 
 use crate::{CopyLines, CopyOut, Engine, EngineConfig, Reply, Session};
 
@@ -329,7 +329,8 @@ async fn data_node(
 fn serve(listener: TcpListener, routes: tonic::service::Routes) -> JoinHandle<()> {
     let server = tonic::transport::Server::builder().add_routes(routes);
     tokio::spawn(async move {
-        let stopped = server.serve_with_incoming(TcpListenerStream::new(listener)).await;
+        let stopped =
+            server.serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true))).await;
         stopped.expect("it serves until it is dropped");
     })
 }

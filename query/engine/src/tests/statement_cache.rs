@@ -1,15 +1,22 @@
 //! Tests that queries from the statement cache answer as planned ones do, whatever changes between their executions.
 
+mod calls;
 mod literals;
 mod row_programs;
 
 use hypertide_runtime::TransactionStatus;
 use hypertide_sql::parser::Statement;
+use sqlparser::ast::Statement as Ast;
 
 use super::cluster::Cluster;
-use crate::Session;
+use crate::{
+    Session,
+    dml::change::part_programs::compile_parts,
+    session::statement_cache::{StatementForm, shapes::StatementShapes},
+};
 
-/// Offers a query that has just run to the cache for the second time. Returns true if it runs from there now.
+/// Offers a query that has just run to the cache for the second time. Returns true if it runs from there now, and calls no function
+/// of its session.
 pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -> bool {
     // An error of the parser would fail an open block.
     if session.status() != TransactionStatus::Idle {
@@ -17,10 +24,8 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
     }
     let Ok(prepared) = session.parse(sql) else { return false };
     let Statement::Query(ast) = &*prepared.statement else { return false };
-    cluster.block_on(session.admit_statement(&prepared, ast, &[])).expect("it is admitted");
-    // Binding has repeated the warnings of the statement.
-    session.take_notices();
-    session.cached_statement(&prepared).is_some()
+    cluster.block_on(session.admit_statement(&prepared, ast, &[]));
+    session.cached_statement(&prepared).is_some_and(|hit| hit.entry.functions.is_empty())
 }
 
 /// A session with the cache and one without, which get the same statements.
@@ -31,12 +36,29 @@ struct TwinSessions {
 }
 
 impl TwinSessions {
-    /// Starts a cluster with the hypertable `m`: six hosts with a row for each hour of ten days.
-    fn start() -> Self {
+    fn empty() -> Self {
         let cluster = Cluster::start(3);
         let (cached, mut planned) = (cluster.session(), cluster.session());
         cluster.run(&mut planned, "SET hypertide.enable_plan_cache = off");
-        let twins = Self { cluster, cached, planned };
+        Self { cluster, cached, planned }
+    }
+
+    /// Starts a cluster in which each session has these objects in a schema of its own.
+    fn with_own(objects: &[&str]) -> Self {
+        let mut twins = Self::empty();
+        for (session, schema) in [(&mut twins.cached, "cached"), (&mut twins.planned, "planned")] {
+            let own = [format!("CREATE SCHEMA {schema}"), format!("SET search_path = {schema}")];
+            for sql in own.iter().map(String::as_str).chain(objects.iter().copied()) {
+                let output = twins.cluster.run(session, sql);
+                assert!(!output.contains("ERROR"), "{sql}: {output}");
+            }
+        }
+        twins
+    }
+
+    /// Starts a cluster with the hypertable `m`: six hosts with a row for each hour of ten days.
+    fn start() -> Self {
+        let twins = Self::empty();
         twins.change("CREATE TABLE m (time timestamptz NOT NULL, host text, v int)");
         twins.change("SELECT create_distributed_hypertable('m', 'time', 'host', chunk_time_interval => interval '1 day')");
         twins.change(
@@ -62,6 +84,33 @@ impl TwinSessions {
     /// Like [`TwinSessions::both`], often enough to fill all caches.
     fn repeat(&mut self, sql: &str) -> String {
         (0..4).map(|_| self.both(sql)).last().expect("it ran")
+    }
+
+    /// Returns true if the cache has programs for a statement.
+    fn has_programs(&self, sql: &str) -> bool {
+        let prepared = self.cached.parse_whole(sql).unwrap();
+        let ast = match &*prepared.statement {
+            Statement::Query(tree) => Ast::clone(tree),
+            Statement::Change(change) => Ast::clone(&change.tree),
+            Statement::Call(call) => Ast::Call(sqlparser::ast::Function::clone(call)),
+            _ => panic!("{sql}"),
+        };
+        let shapes = StatementShapes::of(&self.cached, &prepared, &ast).unwrap();
+        shapes.find(&self.cached.engine.catalog.image().catalog).is_some_and(|(_, hit)| match &hit
+            .entry
+            .form
+        {
+            StatementForm::Query(query) => query.program.is_some(),
+            StatementForm::Change(_) => {
+                let snapshot =
+                    hypertide_distributed::Snapshot::newest_of(self.cached.engine.catalog.image());
+                let frame = self.cached.frame_of(snapshot).unwrap();
+                let (change, _) =
+                    self.cluster.block_on(shapes.borrow_change(&frame, compile_parts)).unwrap();
+                change.programs.iter().all(|part| part.source.is_some())
+            }
+            other => matches!(other, StatementForm::Call(..)),
+        })
     }
 
     /// Returns true if the prepared statement with this name runs from the cache.
@@ -103,7 +152,7 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
         "SELECT count(*) FROM m WHERE v < $1 AND time < 'now'",
         "SELECT count(*) FROM m WHERE v < $1 AND host = repeat('h', 1)",
         "SELECT count(*) FROM m WHERE time > current_date - length(repeat('x', $1))",
-        "SELECT count(*) FROM m WHERE v < $1 AND time < 'yesterday 12:00'",
+        "SELECT count(*) FROM m WHERE v < $1 AND time <= 'yesterday 12:00'",
     ];
     for query in queries {
         twins.both(&format!("PREPARE q (int) AS {query}"));

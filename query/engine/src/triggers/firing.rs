@@ -231,6 +231,11 @@ impl TriggerFiring<'_> {
             || self.triggers.chosen().any(|one| one.uses_table && one.clauses.is_for_row)
     }
 
+    /// Returns true if a trigger fires before each row of an event.
+    pub(crate) fn fires_before(&self, event: TriggerEvent) -> bool {
+        !self.triggers.before_row(event).is_empty()
+    }
+
     /// Returns true if a function runs before each row of an event.
     pub(crate) fn calls_before(&self, event: TriggerEvent) -> bool {
         self.triggers.before_row(event).iter().any(|one| one.is_called())

@@ -3,12 +3,7 @@
 //! The cache saves both of DataFusion's optimizers. Hypertide's own rules run for each execution, since the place of a join
 //! depends on the replicas of all its chunks.
 
-use std::{
-    collections::VecDeque,
-    iter::zip,
-    ptr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{iter::zip, ptr, sync::Arc};
 
 use datafusion::{
     catalog::Session as _,
@@ -19,11 +14,9 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec};
-use hypertide_proto::ids::TableId;
-use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 
 use super::{
-    RowTraits, VARIANTS_MAX, is_small,
+    KeptPlans, PlanCache, PlanVariants, RowTraits, is_small,
     join_shape::{JoinShape, JoinedScan},
 };
 use crate::{
@@ -38,32 +31,32 @@ type Plan = Arc<dyn ExecutionPlan>;
 
 /// Returns the plan of a query with joins, from the cache if possible; `None` if it cannot be cached.
 pub(super) async fn plan_joins(plan: &LogicalPlan, ctx: &QueryContext) -> Result<Option<Plan>> {
-    let Some(cache) = ctx.join_cache() else { return Ok(None) };
+    let Some(cache) = ctx.plan_cache().filter(|_| ctx.plans_joins_as_usual()) else {
+        return Ok(None);
+    };
     let Some(JoinShape { plan, scans }) = JoinShape::split(plan)? else { return Ok(None) };
     if calls_catalog_function(&plan) || !is_small(&plan) {
         return Ok(None);
     }
-    let plans = cache.plans_of(plan, &scans, ctx)?;
+    let plans = cache.plans_of_joins(plan, &scans, ctx)?;
     let tables = plans.find_rows(&scans, ctx)?;
     let traits: Vec<_> = tables.iter().map(|table| ScanTraits::of(table)).collect();
     let rows: Vec<_> = tables.iter().map(|table| table.rows.clone()).collect();
-    let found = plans.lock().iter().find(|variant| variant.traits == traits).cloned();
-    metrics::plan_cache_lookup(found.is_some());
-    if let Some(variant) = found {
+    if let Some(variant) = plans.variants.find(|variant| variant.traits == traits) {
         return ctx.distribute_plan(replace_rows(&variant.plan, &variant.rows, &rows)?).map(Some);
     }
     let local = ctx.create_local_plan(&plans.over(tables)?).await?;
     let blank: Vec<_> = rows.iter().map(|_| ScanRows::default()).collect();
-    plans.keep(JoinVariant { traits, plan: replace_rows(&local, &rows, &blank)?, rows: blank });
+    plans.variants.keep(JoinVariant {
+        traits,
+        plan: replace_rows(&local, &rows, &blank)?,
+        rows: blank,
+    });
     ctx.distribute_plan(local).map(Some)
 }
 
-/// Plans by their shapes.
-#[derive(Default)]
-pub(crate) struct JoinCache(GenerationCache<(LogicalPlan, Vec<TableId>), Arc<JoinPlans>>);
-
-impl JoinCache {
-    fn plans_of(
+impl PlanCache {
+    fn plans_of_joins(
         &self,
         shape: LogicalPlan,
         scans: &[JoinedScan],
@@ -71,7 +64,7 @@ impl JoinCache {
     ) -> Result<Arc<JoinPlans>> {
         let definitions = || scans.iter().map(|scan| scan.table.table());
         let key = (shape, definitions().map(|table| table.id).collect());
-        if let Some(plans) = self.0.get(&key)
+        if let Some(KeptPlans::Join(plans)) = self.0.get(&key)
             && plans.tables.iter().map(StoredTable::table).eq(definitions())
         {
             return Ok(plans);
@@ -79,21 +72,20 @@ impl JoinCache {
         let plans = Arc::new(JoinPlans {
             optimized: ctx.optimize(&key.0)?,
             tables: scans.iter().map(|scan| scan.table.clone()).collect(),
-            variants: Mutex::default(),
+            variants: PlanVariants::new(),
         });
         if is_small(&plans.optimized) {
-            self.0.insert(key, Arc::clone(&plans));
+            self.0.insert(key, KeptPlans::Join(Arc::clone(&plans)));
         }
         Ok(plans)
     }
 }
 
 /// The plans of one shape.
-struct JoinPlans {
+pub(super) struct JoinPlans {
     optimized: LogicalPlan,
     tables: Vec<StoredTable>,
-    /// The oldest comes first.
-    variants: Mutex<VecDeque<Arc<JoinVariant>>>,
+    variants: PlanVariants<JoinVariant>,
 }
 
 impl JoinPlans {
@@ -132,18 +124,6 @@ impl JoinPlans {
             Ok(Transformed::yes(node))
         });
         Ok(plan?.data)
-    }
-
-    fn keep(&self, variant: JoinVariant) {
-        let mut variants = self.lock();
-        if variants.len() == VARIANTS_MAX {
-            variants.pop_front();
-        }
-        variants.push_back(Arc::new(variant));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<JoinVariant>>> {
-        self.variants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,23 +4,21 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{compute::SortOptions, datatypes::DataType};
 use datafusion::{
-    catalog::Session as _, common::tree_node::TreeNode as _, datasource::source_as_provider,
+    catalog::Session as _, config::ConfigOptions, datasource::source_as_provider,
     logical_expr::Expr,
 };
 use hypertide_distributed::{ScanIndex, ScanOrder, ScanSpec};
 use hypertide_sql::{
-    binder::{
-        RowsTable,
-        tree::{
-            ColumnId, Join, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
-            TableScan,
-        },
+    binder::tree::{
+        ColumnId, Join, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
+        TableScan,
     },
     lower::OpenExpression,
     pg_types::text_output::TextStyle,
 };
 
 use super::{
+    fit_forms::{has_small_constants, is_constant_call, is_repeatable},
     join_tree::{JoinInput, JoinTree, filter_input, is_volatile},
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
     recursion::read_last_step,
@@ -28,20 +26,20 @@ use super::{
     subprogram::{RowSubprogram, first_rows, plain_type},
 };
 use crate::{
-    compiled_expression::CompiledExpression, context::QueryContext, rules::gives_order,
-    stored_table::StoredTable, table_lookup::TableLookup,
+    catalog_function::slot::{is_slot_call, may_wait},
+    compiled_expression::CompiledExpression,
+    context::QueryContext,
+    rules::gives_order,
+    stored_table::StoredTable,
+    table_lookup::TableLookup,
 };
 
 /// Number of relations and of choices of a next input after which the compiler gives up.
 const ATTEMPTS_MAX: u32 = 128;
 /// Greatest number of cells of VALUES.
 const CELLS_MAX: usize = 256;
-/// Greatest size of a constant that a program keeps, in bytes.
-const CONSTANT_BYTES_MAX: usize = 64 << 10;
 /// The ids of the compiler's own columns lie between those of the binder and those of the planner.
 const FIRST_COLUMN_ID: u32 = 1 << 31;
-/// The volatile functions that are quick and have no effects, so that a plan can compute them again.
-const HARMLESS_FUNCTIONS: [&str; 3] = ["clock_timestamp", "gen_random_uuid", "random"];
 
 /// The columns of some rows, in order.
 pub(super) type ColumnLayout = [(ColumnId, DataType)];
@@ -49,6 +47,7 @@ pub(super) type ColumnLayout = [(ColumnId, DataType)];
 pub(super) struct ProgramCompiler<'a> {
     ctx: &'a QueryContext,
     pub(super) style: TextStyle,
+    pub(super) options: Arc<ConfigOptions>,
     attempts_left: u32,
     added_columns: u32,
     open: OpenSubprogram,
@@ -94,6 +93,7 @@ impl<'a> ProgramCompiler<'a> {
         Self {
             ctx,
             style,
+            options: Arc::clone(ctx.config().options()),
             attempts_left: ATTEMPTS_MAX,
             added_columns: 0,
             open: OpenSubprogram::default(),
@@ -109,15 +109,7 @@ impl<'a> ProgramCompiler<'a> {
         outputs: Option<&[ColumnId]>,
         parameter_count: usize,
     ) -> Option<(RowSubprogram, Vec<(ColumnId, DataType)>)> {
-        let mut may_have_effects = |part: &Scalar| match &part.kind {
-            ScalarKind::Call(call, _) => {
-                call.volatility == 'v' && !HARMLESS_FUNCTIONS.contains(&call.name)
-            }
-            kind => matches!(kind, ScalarKind::External(..)),
-        };
-        if relation.any(&mut may_have_effects) || !has_fit_sources(&relation) {
-            return None;
-        }
+        is_repeatable(&relation).then_some(())?;
         let own = OpenSubprogram { parameter_count, ..OpenSubprogram::default() };
         let outer = std::mem::replace(&mut self.open, own);
         let main = self.lift_subqueries(&mut relation).and_then(|()| self.compile(&relation, None));
@@ -147,7 +139,7 @@ impl<'a> ProgramCompiler<'a> {
         Some(Pipeline { steps, outputs: vec![columns.len()] })
     }
 
-    /// Replaces the subqueries that give one value for all rows by parameters, and notes the expressions without columns.
+    /// Replaces the subqueries and calls that give one value for all rows by parameters, and notes the expressions without columns.
     fn lift_subqueries(&mut self, relation: &mut Relation) -> Option<()> {
         let mut lifted = Some(());
         relation.each_scalar_mut(&mut |scalar| {
@@ -165,6 +157,15 @@ impl<'a> ProgramCompiler<'a> {
         scalar.each_operand_mut(&mut |operand| {
             lifted = lifted.and_then(|()| self.lift_from(operand))
         });
+        if is_constant_call(scalar) {
+            let value = self.expression(scalar, &[])?;
+            let has_type = value.data_type().ok()? == plain_type(scalar.pg_type);
+            scalar.kind = ScalarKind::Parameter(self.next_parameter());
+            self.open
+                .subqueries
+                .push(Pipeline { steps: vec![ProgramStep::Compute(value)], outputs: vec![0] });
+            return lifted.filter(|()| has_type);
+        }
         let ScalarKind::Subquery(subquery) = &mut scalar.kind else { return lifted };
         lifted?;
         if !subquery.relation.outer_columns().is_empty() {
@@ -323,9 +324,11 @@ impl<'a> ProgramCompiler<'a> {
             let known: BTreeSet<ColumnId> = pipeline.columns.iter().map(|(id, _)| *id).collect();
             let is_ready = |scalar: &Scalar| scalar.outer_columns().is_subset(&known);
             let mut ready: Vec<_> = tree.conditions.extract_if(.., |own| is_ready(own)).collect();
-            // Subqueries run for as few rows as possible.
+            // Subqueries and routines run for as few rows as possible.
             ready.sort_by_key(|own| {
-                own.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)))
+                own.any(&mut |part| {
+                    matches!(part.kind, ScalarKind::Subquery(_)) || is_slot_call(part)
+                })
             });
             for mut condition in ready {
                 self.attach_subqueries(pipeline, &mut condition)?;
@@ -462,11 +465,8 @@ impl<'a> ProgramCompiler<'a> {
     }
 
     pub(super) fn open(&self, scalar: &Scalar, columns: &ColumnLayout) -> Option<OpenExpression> {
-        let options = Arc::clone(self.ctx.config().options());
-        let open = OpenExpression::over(scalar, columns, self.style, options).ok()??;
-        let is_large =
-            |part: &Expr| part.as_literal().is_some_and(|own| own.size() > CONSTANT_BYTES_MAX);
-        (!open.expr.exists(|part| Ok(is_large(part))).ok()?).then_some(open)
+        let open = OpenExpression::over(scalar, columns, self.style, Arc::clone(&self.options));
+        open.ok()?.filter(has_small_constants)
     }
 
     pub(super) fn expression(
@@ -474,7 +474,17 @@ impl<'a> ProgramCompiler<'a> {
         scalar: &Scalar,
         columns: &ColumnLayout,
     ) -> Option<CompiledExpression> {
-        CompiledExpression::of_open(self.open(scalar, columns)?, self.ctx).ok()
+        self.compile_open(self.open(scalar, columns)?, scalar)
+    }
+
+    /// Compiles the open form of an expression.
+    pub(super) fn compile_open(
+        &self,
+        mut open: OpenExpression,
+        scalar: &Scalar,
+    ) -> Option<CompiledExpression> {
+        open.may_take_long |= scalar.any(&mut may_wait);
+        CompiledExpression::of_open(open, self.ctx).ok()
     }
 
     pub(super) fn typed_value(
@@ -526,23 +536,6 @@ impl JoinChoice {
         };
         Self { step, columns, remaining: remaining.to_vec(), size: ExpectedRows::WithoutLookup }
     }
-}
-
-/// Returns true if a relation and its subqueries scan only ordinary tables and [`RowsTable`]s.
-fn has_fit_sources(relation: &Relation) -> bool {
-    let mut is_fit = match relation {
-        Relation::Table(scan) => match StoredTable::of_source(&scan.table.source) {
-            Some(table) => table.table().hypertable().is_none(),
-            None => source_as_provider(&scan.table.source).is_ok_and(|own| own.is::<RowsTable>()),
-        },
-        _ => true,
-    };
-    relation.each_scalar(&mut |scalar| {
-        scalar
-            .each_subquery(&mut |subquery| is_fit = is_fit && has_fit_sources(&subquery.relation));
-    });
-    relation.each_input(&mut |input| is_fit = is_fit && has_fit_sources(input));
-    is_fit
 }
 
 fn layout_of(scan: &TableScan) -> Vec<(ColumnId, DataType)> {

@@ -166,7 +166,10 @@ impl ProgramCompiler<'_> {
             });
             moved?;
         }
-        (!relation.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)))).then_some(())?;
+        (!relation.any(&mut |part| {
+            matches!(part.kind, ScalarKind::Subquery(_) | ScalarKind::External(..))
+        }))
+        .then_some(())?;
         relation.each_definition(&mut |id| ids.push(id));
         let (mut sources, mut pending) = (Vec::new(), inputs.iter());
         relation.each_input_mut(&mut |place| {

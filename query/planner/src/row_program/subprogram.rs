@@ -26,6 +26,7 @@ use super::{
     steps::{Pipeline, ProgramRows, ProgramRun, ProgramStep, RowPair, check_pairs},
 };
 use crate::{
+    catalog_function::slot::is_routine_call,
     compiled_expression::{CompiledExpression, ExecutionValues},
     table_lookup::needs_plan,
 };
@@ -168,7 +169,10 @@ impl ProgramCompiler<'_> {
         let outer: Vec<_> =
             relation.outer_columns().into_iter().map(find).collect::<Option<_>>()?;
         let first = self.next_parameter();
-        let mut is_fit = !relation.any(&mut is_volatile_call);
+        // Without outer rows, a routine would be called with NULLs.
+        let mut is_fit = !relation.any(&mut |part| {
+            is_volatile_call(part) || (is_routine_call(part) && !part.outer_columns().is_empty())
+        });
         change_parts(&mut relation, &mut |part| {
             let is_read = |id: &ColumnId| part.kind == ScalarKind::Column(*id);
             let found = outer.iter().zip(first..).find(|((_, (id, _)), _)| is_read(id));

@@ -44,7 +44,7 @@ use crate::{
 };
 
 /// The function whose rows are the elements of the list that a routine returns.
-pub(crate) static ROUTINE_ROWS: Procedure = Procedure {
+pub static ROUTINE_ROWS: Procedure = Procedure {
     oid: 0,
     name: "routine_rows",
     kernel: "",

@@ -72,6 +72,16 @@ impl BoundStatement {
         self.steps.iter_mut().map(|step| &mut step.part).chain([&mut self.body])
     }
 
+    /// Returns the query whose rows the client gets.
+    #[must_use]
+    pub fn result(&self) -> Option<&BoundQuery> {
+        match &self.body {
+            Part::Query(query) => Some(query),
+            Part::Lock(_) => unreachable!("only steps lock rows"),
+            Part::Change(change) => change.returning.as_ref().map(|returning| &returning.query),
+        }
+    }
+
     /// Removes the rows that an execution has computed.
     pub fn clear_rows(&self) {
         self.steps.iter().filter_map(|step| step.rows.as_ref()).for_each(|rows| rows.clear());
@@ -137,30 +147,18 @@ pub fn bind_statement(
     schema: &dyn Schema,
     environment: &Environment<'_>,
 ) -> Result<BoundStatement, Error> {
-    let mut binder = Binder::new(schema, environment);
-    let bound = binder.bind_statement(statement);
-    let (steps, body) = bound.map_err(|error| error.into_error(environment.text))?;
-    let is_timeless = !binder.reads_clock();
-    Ok(BoundStatement { steps, body, parameters: binder.parameter_types()?, is_timeless })
+    Binder::new(schema, environment).into_statement(statement)
 }
 
-/// Binds an INSERT for many executions, with a query even for rows of literals. Also returns the types of its parameters.
-/// Returns `None` if the text may mean something else at another time.
-pub fn bind_timeless_insert(
+/// Like [`bind_statement`], for many executions: an INSERT has a query even for rows of literals.
+pub fn bind_reusable_statement(
     statement: &Statement,
     schema: &dyn Schema,
     environment: &Environment<'_>,
-) -> Result<Option<(BoundChange, Vec<PgType>)>, Error> {
+) -> Result<BoundStatement, Error> {
     let mut binder = Binder::new(schema, environment);
-    let bound = binder.bind_change(statement, false).and_then(|change| {
-        let mut part = Part::Change(Box::new(change));
-        part.queries_mut().into_iter().try_for_each(|query| binder.finish_query(query))?;
-        Ok(part)
-    });
-    Ok(match bound.map_err(|error| error.into_error(environment.text))? {
-        Part::Change(change) if !binder.reads_clock() => Some((*change, binder.parameter_types()?)),
-        Part::Change(_) | Part::Query(_) | Part::Lock(_) => None,
-    })
+    binder.with.binds_literal_rows = true;
+    binder.into_statement(statement)
 }
 
 /// State of the WITH clause of a statement that changes rows.
@@ -170,6 +168,8 @@ pub(super) struct StatementWith {
     pub(super) steps: Vec<Step>,
     /// True if the caller runs steps, so that queries may lock rows.
     pub(super) allows_locks: bool,
+    /// True if the caller cannot read rows of literals from the syntax tree.
+    binds_literal_rows: bool,
     /// Names of plain queries that are steps. `None` outside of the WITH clause itself, where no change is allowed.
     pub(super) computed: Option<BTreeSet<String>>,
 }
@@ -184,6 +184,13 @@ pub(super) struct StepRows {
 }
 
 impl Binder<'_> {
+    fn into_statement(mut self, statement: &Statement) -> Result<BoundStatement, Error> {
+        let bound = self.bind_statement(statement);
+        let (steps, body) = bound.map_err(|error| error.into_error(self.environment.text))?;
+        let is_timeless = !self.reads_clock();
+        Ok(BoundStatement { steps, body, parameters: self.parameter_types()?, is_timeless })
+    }
+
     pub(super) fn bind_statement(&mut self, statement: &Statement) -> Bound<(Vec<Step>, Part)> {
         self.with.allows_locks = true;
         let mut body = match statement {
@@ -201,7 +208,9 @@ impl Binder<'_> {
                     }
                 }
             }
-            change => Part::Change(Box::new(self.bind_change(change, true)?)),
+            change => {
+                Part::Change(Box::new(self.bind_change(change, !self.with.binds_literal_rows)?))
+            }
         };
         // Only after this have common table expressions their final number of uses.
         self.common_tables.clear();

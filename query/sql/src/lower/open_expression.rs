@@ -51,7 +51,7 @@ const QUICK_FOR_ONE_ROW: &str = "\
 /// Returns the position and the type of a column.
 type ColumnFinder<'a> = &'a dyn Fn(ColumnId) -> (usize, DataType);
 
-/// An expression without subqueries and without functions of a session.
+/// An expression without subqueries.
 #[derive(Debug)]
 pub struct OpenExpression {
     /// The simplified expression.
@@ -83,6 +83,10 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
+        if scalar.any(&mut |part| needs_plan(part) || matches!(part.kind, ScalarKind::External(..)))
+        {
+            return Ok(None);
+        }
         let find_column = |id| {
             let scan = scan.expect("only a table has columns");
             let found = scan.columns.iter().find(|(known, _)| *known == id);
@@ -92,15 +96,32 @@ impl OpenExpression {
         Self::with_columns(scalar, &find_column, style, options)
     }
 
-    /// Like [`Self::of`], over rows with these columns; also `None` if it reads another one.
+    /// Like [`Self::of`], over rows with these columns; also `None` if it reads another one. It may call functions of a session.
     pub fn over(
         scalar: &Scalar,
         columns: &[(ColumnId, DataType)],
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
+        match scalar.any(&mut needs_plan) {
+            true => Ok(None),
+            false => Self::with_records(scalar, columns, style, options),
+        }
+    }
+
+    /// Like [`Self::over`], but columns and functions of a session may be records.
+    pub fn with_records(
+        scalar: &Scalar,
+        columns: &[(ColumnId, DataType)],
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+    ) -> Result<Option<Self>, Error> {
+        let has_own_type =
+            |part: &Scalar| matches!(part.kind, ScalarKind::Column(_) | ScalarKind::External(..));
         let find = |id| columns.iter().enumerate().find(|(_, (known, _))| *known == id);
-        if scalar.outer_columns().into_iter().any(|id| find(id).is_none()) {
+        if scalar.outer_columns().into_iter().any(|id| find(id).is_none())
+            || scalar.any(&mut |part| needs_plan(part) && !has_own_type(part))
+        {
             return Ok(None);
         }
         let find_column = |id| {
@@ -116,9 +137,6 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
-        if scalar.any(&mut needs_plan) {
-            return Ok(None);
-        }
         Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, find_column))
             .map(Some)
     }
@@ -281,7 +299,7 @@ fn simplify(expr: Expr, input: LogicalPlan, options: Arc<ConfigOptions>) -> Resu
 
 fn needs_plan(part: &Scalar) -> bool {
     match &part.kind {
-        ScalarKind::Subquery(_) | ScalarKind::External(..) | ScalarKind::RowSerial => true,
+        ScalarKind::Subquery(_) | ScalarKind::RowSerial => true,
         ScalarKind::Call(procedure, _) if procedure.returns_set => true,
         // The fields of a record can depend on the values of constants.
         _ => part.pg_type.oid == PgType::RECORD.oid,

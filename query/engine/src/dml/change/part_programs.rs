@@ -2,26 +2,33 @@
 
 use std::sync::Arc;
 
-use hypertide_planner::row_program::RowProgram;
+use hypertide_planner::{compiled_expression::CompiledQuery, row_program::RowProgram};
 use hypertide_sql::{
     binder::{
-        statement::{Action, BoundChange, BoundStatement, LockingQuery, Part},
+        statement::{Action, BoundChange, BoundStatement, Insertion, LockingQuery, Part},
         tree::{BoundQuery, Relation, ScalarKind},
     },
     pg_types::pg_type::PgType,
 };
 
-use super::table_of;
+use super::{row_by_row::compute_in_column_order, table_of};
 use crate::{
     dml::update_delete::{matched_rows::columns_to_delete_by, point_program},
     session::{
-        Frame, point_changes::RowKey, resolve_table::find_lockable,
+        Frame, compiled::reads_running_clock, point_changes::RowKey, resolve_table::find_lockable,
         statement_cache::changes::PartPrograms,
     },
 };
 
 /// Returns the programs of each part.
-pub(crate) fn compile_parts(frame: &Frame, bound: &BoundStatement) -> Vec<PartPrograms> {
+pub(crate) fn compile_parts(frame: &Frame, bound: &mut BoundStatement) -> Vec<PartPrograms> {
+    for part in bound.parts_mut() {
+        if let Part::Change(change) = part
+            && let Action::Insert(Insertion { rows: Some(rows), .. }) = &mut change.action
+        {
+            compute_in_column_order(rows);
+        }
+    }
     let parameters = &bound.parameters;
     let compile_part = |part: &Part| match part {
         Part::Query(query) => {
@@ -31,7 +38,9 @@ pub(crate) fn compile_parts(frame: &Frame, bound: &BoundStatement) -> Vec<PartPr
             let candidates = query.candidates_up_to(Some(ScalarKind::Parameter(parameters.len())));
             let with_count = [parameters.as_slice(), &[PgType::INT8]].concat();
             PartPrograms {
-                source: compile(frame, &candidates, &with_count),
+                // Not all candidates are locked.
+                source: compile(frame, &candidates, &with_count)
+                    .filter(|own| !own.has_final_calls()),
                 locked_key: compile_locked_key(frame, query, &candidates.relation),
                 ..PartPrograms::default()
             }
@@ -53,9 +62,15 @@ fn compile_change(
         }
         _ => Vec::from_iter(0..table.columns.columns.len()),
     };
+    let mut update = None;
     let source = match &change.action {
         Action::Insert(insertion) => {
-            insertion.rows.as_ref().and_then(|rows| compile(frame, rows, parameters))
+            update = insertion.conflict.as_ref().and_then(|own| own.update.as_ref());
+            let rows = insertion.rows.as_ref();
+            rows.filter(|own| {
+                !is_list(&own.relation) || !own.relation.any(&mut reads_running_clock)
+            })
+            .and_then(|rows| compile(frame, rows, parameters))
         }
         Action::Update(rows) | Action::Delete(rows) => {
             compile(frame, &rows.rows(&columns), parameters)
@@ -65,10 +80,21 @@ fn compile_change(
     Some(PartPrograms {
         source,
         columns,
+        update: update
+            .and_then(|own| CompiledQuery::new(&own.query, frame.text_style(), &frame.ctx).ok()?)
+            .map(Arc::new),
         returning: change.returning.as_ref().and_then(|own| compile(frame, &own.query, parameters)),
         point: point_program::compile(frame, &table, change).map(Arc::new),
         locked_key: None,
     })
+}
+
+/// Returns true for VALUES with several rows, and their defaults.
+fn is_list(relation: &Relation) -> bool {
+    match relation {
+        Relation::Map { input, .. } => is_list(input),
+        other => matches!(other, Relation::Values { rows, .. } if rows.len() > 1),
+    }
 }
 
 fn compile_locked_key(

@@ -21,6 +21,7 @@ use crate::{
     session::{
         Frame,
         point_changes::{PointOutcome, PointPlan},
+        statement_cache::shapes::StatementShapes,
     },
 };
 
@@ -47,7 +48,7 @@ pub(super) async fn run_in_group(
         let frame = session.frame_of(snapshot)?;
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
         let plan = plan(session, &frame, ast, prepared, values).await;
-        let Some(plan) = plan.filter(|own| own.program.is_plain) else { break };
+        let Some(plan) = plan.filter(|own| own.program.plain_query.is_some()) else { break };
         let row = (plan.table.id, plan.key.clone());
         if let Some(statements) = session.engine.lone_rows.lone_statements(&row) {
             let ended = tokio::time::timeout(REGROUP_PATIENCE, statements.closed());
@@ -98,7 +99,9 @@ pub(super) async fn begin_beside_buffer(
         // After an error, the statement meets it again.
         match writer.find_buffered(&plan.table, &key) {
             Ok(None) if !plan.program.may_read_rows => return Ok(Some(snapshot)),
-            Ok(Some(old)) if plan.program.is_plain && !writer.row_moves.watches(&plan.table) => {
+            Ok(Some(old))
+                if plan.program.plain_query.is_some() && !writer.row_moves.watches(&plan.table) =>
+            {
                 if let Ok(ChangedRow::Updated(new)) = change_row(&frame, &plan, &old.row) {
                     let mut writer = session.take_writer()?;
                     let is_replaced = writer.replace_buffered(&old, &new)?;
@@ -122,16 +125,17 @@ async fn plan(
     prepared: &Prepared,
     values: &[ScalarValue],
 ) -> Option<PointPlan> {
-    let (compiled, loan) = session.borrow_change(frame, prepared, ast, compile_parts).await?;
+    let (compiled, hit) =
+        StatementShapes::of(session, prepared, ast)?.borrow_change(frame, compile_parts).await?;
     let point = match (&compiled.bound.body, compiled.programs.as_slice()) {
         (Part::Change(change), [only]) if check_rights(frame, change).is_ok() => {
             only.point.clone().zip(table_of(frame, change).ok())
         }
         _ => None,
     };
-    loan.give_back(compiled);
+    hit.give_back(compiled);
     let (program, table) = point?;
-    let values = loan.literals.unwrap_or_else(|| values.to_vec());
+    let values = hit.values(values).into_owned();
     let key = compute_key(&table, &program.key, &frame.execution(&values)).await?;
     Some(PointPlan { table, key, values, program })
 }

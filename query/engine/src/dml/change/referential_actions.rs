@@ -17,7 +17,7 @@ use hypertide_write::{
     writer::Writer,
 };
 
-use super::{RunningStatement, StatementTriggers};
+use super::{RunningStatement, StatementTriggers, borrow_or_bind};
 use crate::{
     Session,
     session::{
@@ -26,7 +26,6 @@ use crate::{
             key_queries::{KeyStatement, find_referencing},
             violation::{FOREIGN_KEY_VIOLATION, concurrent_change, violation},
         },
-        plan_query,
     },
 };
 
@@ -262,9 +261,14 @@ async fn run_nested(
     let (tree, mut nested) = statement.parse(frame, sql)?;
     // The owner of the table has written its defaults.
     nested.rights = frame.as_owner_of(Relation::Table(statement.table)).rights;
-    let mut bound = plan_query::bind_change(&nested, &tree, nested.declared_parameters())
-        .await
-        .map_err(Error::without_position)?;
+    let (mut compiled, hit) = borrow_or_bind(
+        statement.shapes_of(&nested, sql, &tree),
+        &mut nested,
+        &tree,
+        &statement.values,
+    )
+    .await
+    .map_err(Error::without_position)?;
     // The rights of the session decide if an error shows the values of a row.
     nested.rights.clone_from(&frame.rights);
     // The frame of an action sees what triggers have written.
@@ -276,7 +280,11 @@ async fn run_nested(
         deadline: frame.deadline,
         literals: None,
         written: BTreeSet::new(),
-        programs: None,
+        programs: compiled.programs.last(),
     };
-    Box::pin(running.run(session, writer, &mut bound.body)).await.map(drop)
+    Box::pin(running.run(session, writer, &mut compiled.bound.body)).await?;
+    if let Some(hit) = hit {
+        hit.give_back(compiled);
+    }
+    Ok(())
 }

@@ -85,6 +85,7 @@ impl RunningStatement<'_> {
         stages: RowStages,
     ) -> Result<PartResult, Error> {
         self.written.extend(&writer.statement.nested_writes);
+        self.programs = None;
         let target = self.target_of(change)?;
         let mut source = change.action.source().cloned();
         if let Some(query) = &mut source {
@@ -330,7 +331,7 @@ fn has_marks(relation: &Relation) -> bool {
 }
 
 /// Computes the values and defaults of a single row in the order of the table's columns, as PostgreSQL does.
-fn compute_in_column_order(query: &mut BoundQuery) {
+pub(super) fn compute_in_column_order(query: &mut BoundQuery) {
     let (source, defaults) = match &query.relation {
         Relation::Map { input, add } => (input.as_ref(), add.as_slice()),
         other => (other, [].as_slice()),

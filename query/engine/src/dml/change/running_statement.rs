@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
-use arrow::datatypes::SchemaRef;
+use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use hypertide_planner::catalog_function::state_use::StateUse;
+use hypertide_planner::catalog_function::{lock_calls::calls_locks, state_use::StateUse};
 use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{
@@ -80,7 +80,15 @@ impl<'a> RunningStatement<'a> {
         let Self { frame, values, deadline, programs, .. } = *self;
         let table = table_of(frame, change)?;
         let is_changed_already = self.written.contains(&table.id);
-        Ok(TableChange { frame, table, values, deadline, is_changed_already, programs })
+        Ok(TableChange {
+            frame,
+            table,
+            values,
+            deadline,
+            is_changed_already,
+            programs,
+            computed: None,
+        })
     }
 
     pub(super) async fn run(
@@ -100,10 +108,18 @@ impl<'a> RunningStatement<'a> {
         {
             Box::pin(self.run_row_by_row(session, writer, change, stages)).await
         } else {
-            if self.frame.link.needs_session() {
-                Box::pin(self.compute_source(session, writer, part)).await?;
-            }
-            self.run_part(session, writer, part).await
+            // A compiled statement needs its source again.
+            let source = part
+                .source_mut()
+                .filter(|own| self.frame.link.needs_session() && calls_locks(&own.relation))
+                .cloned();
+            let computed = match source {
+                Some(_) => Box::pin(self.compute_source(session, writer, part)).await?,
+                None => None,
+            };
+            let result = self.run_part(session, writer, part, computed).await;
+            part.source_mut().into_iter().zip(source).for_each(|(place, query)| *place = query);
+            result
         };
         self.end_attempt(writer, part, result.is_ok());
         let result = result?;
@@ -133,6 +149,7 @@ impl<'a> RunningStatement<'a> {
         session: &mut Session,
         writer: &mut Writer,
         part: &Part,
+        computed: Option<RecordBatch>,
     ) -> Result<PartResult, Error> {
         let change = match part {
             Part::Query(query) => {
@@ -163,7 +180,7 @@ impl<'a> RunningStatement<'a> {
             Part::Change(change) => change,
         };
         self.written.extend(&writer.statement.nested_writes);
-        let target = self.target_of(change)?;
+        let target = TableChange { computed, ..self.target_of(change)? };
         let mut firing = None;
         if !target.table.triggers.is_empty() {
             let events = PlannedEvents::of(&change.action);
@@ -187,7 +204,7 @@ impl<'a> RunningStatement<'a> {
                 } else if let Some(rows) = self
                     .frame
                     .run_program(self.programs.and_then(|own| own.returning.as_ref()), self.values)
-                    .await
+                    .await?
                 {
                     Some(self.keep_rows(rows).await?)
                 } else {
@@ -208,7 +225,7 @@ impl<'a> RunningStatement<'a> {
         match self
             .frame
             .run_program(self.programs.and_then(|own| own.source.as_ref()), parameters)
-            .await
+            .await?
         {
             Some(rows) => self.keep_rows(rows).await,
             None => self.collect(query()).await,

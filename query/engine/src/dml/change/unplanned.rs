@@ -149,7 +149,11 @@ impl<'a> UnplannedInsert<'a> {
     ) -> Result<ChangedRows, Error> {
         let compiled = cells.insert;
         let frame = session.frame_of(Snapshot { own: writer.written(), ..snapshot })?;
-        let policy = insert::compiled_policy(compiled)?;
+        let policy = insert::compiled_policy(
+            &compiled.table,
+            compiled.conflict.as_ref(),
+            compiled.update.as_ref(),
+        )?;
         cells.take_sequence_values(session, &frame.snapshot.image).await?;
         let change = TableChange::new(&frame, Arc::clone(&compiled.table), self.values);
         let mut firing = None;

@@ -97,12 +97,16 @@ pub(super) async fn read_source(
     query: impl FnOnce() -> BoundQuery,
     columns: &[usize],
 ) -> Result<MatchedStream, Error> {
-    let TableChange { frame, table, values, programs, .. } = change;
-    let program = programs.filter(|own| own.columns == columns).and_then(|own| own.source.as_ref());
-    match frame.run_program(program, values).await {
-        Some(rows) => measure_rows(frame, stream_in_types_of(table, columns.to_vec(), rows)).await,
-        None => read_rows(change, query(), columns).await,
+    if change.programs.is_some_and(|own| own.columns == columns)
+        && let Some(rows) = change.run_source().await?
+    {
+        return measure_rows(
+            change.frame,
+            stream_in_types_of(&change.table, columns.to_vec(), rows),
+        )
+        .await;
     }
+    read_rows(change, query(), columns).await
 }
 
 /// Runs a query whose first columns are those of the table at the positions `columns`, until it ends or exceeds the memory.

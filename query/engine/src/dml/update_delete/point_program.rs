@@ -1,4 +1,4 @@
-//! The compiled form of an UPDATE or DELETE that names the whole primary key of an ordinary table, and reads no other row.
+//! The compiled form of an UPDATE or DELETE that names the whole primary key of an ordinary table.
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
@@ -8,6 +8,7 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Catalog, Table};
 use hypertide_planner::{
+    catalog_function::slot::is_routine_call,
     compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
     row_program::fixed_value,
 };
@@ -36,35 +37,41 @@ use crate::{
     triggers::PlannedEvents,
 };
 
-/// Compiles a change; `None` unless it has this form and sets no unique key.
+/// Compiles a change; `None` unless it has this form.
 pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Option<PointProgram> {
-    let (matching, assigned, has_foreign_keys) = match &change.action {
-        Action::Update(rows) if !unique_keys::sets_key(table, &rows.assigned) => {
-            (rows, Some(rows.assigned.clone()), sets_foreign_key(table, &rows.assigned))
+    let (matching, assigned, concerns_keys) = match &change.action {
+        Action::Update(rows) => {
+            let sets_key = unique_keys::sets_key(table, &rows.assigned);
+            (rows, Some(rows.assigned.clone()), sets_key || sets_foreign_key(table, &rows.assigned))
         }
         Action::Delete(rows) => (rows, None, table.is_referenced()),
-        Action::Update(_) | Action::Insert(_) | Action::Merge(_) => return None,
+        Action::Insert(_) | Action::Merge(_) => return None,
     };
     let WriteNeeds { row_rules, routing: _, triggers: _, unique_keys: _, foreign_keys: _ } =
         WriteNeeds::of(table);
     let mut reads_rows =
-        |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_) | ScalarKind::External(..));
-    if matching.counts_identical
-        || change.returning.as_ref().is_some_and(|own| own.query.relation.any(&mut reads_rows))
-    {
+        |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_)) || is_routine_call(part);
+    if matching.counts_identical {
         return None;
     }
     let (events, catalog) = (PlannedEvents::of(&change.action), &frame.snapshot.image.catalog);
     let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
+    let key = compile_key(frame, table, &query.relation)?;
+    let is_plain =
+        change.returning.is_none() && !row_rules && !concerns_keys && !events.may_fire(table);
+    let returned = change.returning.as_ref().map(|own| &own.query);
     Some(PointProgram {
-        key: compile_key(frame, table, &query.relation)?,
-        query: CompiledQuery::new(&query, frame.text_style(), &frame.ctx).ok()??,
+        key,
+        plain_query: is_plain
+            .then(|| CompiledQuery::new(&query, frame.text_style(), &frame.ctx).ok()?)
+            .flatten(),
         assigned,
-        is_plain: change.returning.is_none()
-            && !row_rules
-            && !has_foreign_keys
-            && !events.may_fire(table),
-        may_read_rows: events.may_read(catalog, table) || rules_may_read(catalog, table),
+        may_read_rows: returned
+            .into_iter()
+            .chain([&query])
+            .any(|own| own.relation.any(&mut reads_rows))
+            || events.may_read(catalog, table)
+            || rules_may_read(catalog, table),
     })
 }
 
@@ -160,7 +167,8 @@ pub(crate) fn change_row(
     row: &RecordBatch,
 ) -> Result<ChangedRow, Error> {
     let PointPlan { table, values, program, .. } = plan;
-    let Some(matched) = program.query.run_here(row.clone(), &frame.execution(values))? else {
+    let query = program.plain_query.as_ref().expect("only plain statements run in memory");
+    let Some(matched) = query.run_here(row.clone(), &frame.execution(values))? else {
         return Ok(ChangedRow::Unmatched);
     };
     let Some(assigned) = &program.assigned else { return Ok(ChangedRow::Deleted) };

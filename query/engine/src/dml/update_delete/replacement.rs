@@ -87,12 +87,14 @@ impl<'a> RowReplacement<'a> {
             Box::pin(bulk.write(writer, checks_keys)).await?;
             return Ok(changed);
         }
-        // A trigger may have changed a key.
         if let Some(chunk) = taken_from.filter(|_| !sets_key || new.is_empty()) {
             for row in &new {
                 Box::pin(writer.put_taken_row(table, chunk, row, *deadline)).await?;
             }
             return Ok(changed);
+        }
+        if taken_from.is_some() {
+            writer.note_changed_key(table);
         }
         let mut tombstones = tombstones::taking(frame, table, &old).await?;
         if !sets_key && !new.is_empty() {

@@ -24,7 +24,7 @@ use super::{
     tombstones,
 };
 use crate::{
-    dml::change::TableChange,
+    dml::{change::TableChange, unique_keys::sets_key},
     session::{Frame, point_changes::RowKey},
 };
 
@@ -35,9 +35,14 @@ impl Reading<'_> {
         writer: &mut Writer,
     ) -> Result<(MatchedStream, Option<ChunkId>), Error> {
         let point = self.change.programs.and_then(|own| own.point.as_deref());
-        let Some(point) = point.filter(|_| writer.is_in_block()) else {
+        let Some(point) = point.filter(|_| writer.is_in_block() && self.change.computed.is_none())
+        else {
             return Ok((self.rows().await?, None));
         };
+        let table = &self.change.table;
+        if sets_key(table, &self.matching.assigned) && !writer.may_assume_same_keys(table) {
+            return Ok((self.rows().await?, None));
+        }
         let role = if point.assigned.is_some() {
             TombstoneRole::NoKeyChange
         } else {

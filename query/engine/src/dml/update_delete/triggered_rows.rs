@@ -60,8 +60,11 @@ pub(crate) async fn change_matching(
     let mut sink = TriggeredRows::new(change, firing, &reading.by, returning);
     let removes_keys = event == TriggerEvent::Delete || sets_key(table, &rows.assigned);
     let old_rows = |batch: &RecordBatch| own_columns(table, batch);
+    // Such a trigger must wait for the lock that a new key needs.
+    let locks_first =
+        event == TriggerEvent::Update && removes_keys && sink.firing.calls_before(event);
     let matched;
-    (matched, sink.replacement.taken_from) = match sink.firing.uses_table() {
+    (matched, sink.replacement.taken_from) = match sink.firing.uses_table() || locks_first {
         true => (reading.rows().await?, None),
         false => reading.take_rows(writer).await?,
     };

@@ -20,7 +20,10 @@ use hypertide_sql::{
 };
 use hypertide_system_catalog::columns::{column_domains, find_domain_table};
 
-use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, row_text::split_row};
+use super::{
+    DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, expressions::NodeInputs,
+    row_text::split_row,
+};
 use crate::dml::row_rules::is_refusal_by_domain;
 use crate::session::routines::{
     lock,
@@ -331,7 +334,12 @@ impl Interpreter<'_> {
             );
         }
         let conversion = self.conversion(value.pg_type(), target).await?;
-        let converted = self.compute(&conversion.root, &[value.to_array()?]).await?;
+        let converted = self
+            .compute(
+                &conversion.root,
+                NodeInputs { parameters: &[value.to_array()?], functions: &[] },
+            )
+            .await?;
         RoutineValue::of_row(conversion.pg_type, &converted, 0)
     }
 

@@ -6,7 +6,9 @@ use arrow::{
     array::{ArrayRef, AsArray as _, BooleanArray, NullArray},
     datatypes::Int32Type,
 };
+use datafusion::logical_expr::ScalarUDF;
 use futures::future::BoxFuture;
+use hypertide_planner::compiled_expression::ExecutionValues;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{StatementVariables, VariableShape},
@@ -32,6 +34,13 @@ use crate::{
 
 /// Greatest number of prepared forms of one piece of SQL. A trigger function has one for each kind of row.
 const FORMS_MAX: usize = 16;
+
+/// The parameters of a simple expression, and the functions for its slots.
+#[derive(Clone, Copy)]
+pub(super) struct NodeInputs<'a> {
+    pub(super) parameters: &'a [ArrayRef],
+    pub(super) functions: &'a [Arc<ScalarUDF>],
+}
 
 impl Interpreter<'_> {
     pub(super) async fn evaluate(&mut self, sql: &Sql) -> Result<RoutineValue, Error> {
@@ -67,7 +76,13 @@ impl Interpreter<'_> {
         }
         let (prepared, parameters) = self.prepare(sql)?;
         let Some(simple) = self.simple_form(&prepared).await? else { return Ok(None) };
-        let value = self.compute(&simple.root, &parameters).await?;
+        let functions = match simple.functions.has_built_ins() {
+            true => simple.functions.functions_of(&self.local_frame()?),
+            false => Vec::new(),
+        };
+        let value = self
+            .compute(&simple.root, NodeInputs { parameters: &parameters, functions: &functions })
+            .await?;
         RoutineValue::of_row(simple.pg_type, &value, 0).map(Some)
     }
 
@@ -138,8 +153,10 @@ impl Interpreter<'_> {
             Some(text) => self.parse_with(text, parameters)?,
             None => Prepared {
                 // The statement cache knows a statement by its text, whose meaning depends on the variables.
-                sql: match matches!(*sql.statement, Statement::Query(_) | Statement::Change(_))
-                    && !shapes.is_empty()
+                sql: match matches!(
+                    *sql.statement,
+                    Statement::Query(_) | Statement::Change(_) | Statement::Call(_)
+                ) && !shapes.is_empty()
                 {
                     true => {
                         let meaning =
@@ -205,7 +222,7 @@ impl Interpreter<'_> {
     pub(super) fn compute<'s>(
         &'s mut self,
         node: &'s ValueNode,
-        parameters: &'s [ArrayRef],
+        inputs: NodeInputs<'s>,
     ) -> BoxFuture<'s, Result<ArrayRef, Error>> {
         Box::pin(async move {
             match node {
@@ -213,13 +230,14 @@ impl Interpreter<'_> {
                     let mut further = Vec::with_capacity(nodes.len());
                     for (pg_type, node) in nodes {
                         further.push(in_arrow_type(
-                            &self.compute(node, parameters).await?,
+                            &self.compute(node, inputs).await?,
                             &parameter_type(*pg_type),
                         )?);
                     }
                     let parameter = |at| {
                         Ok(Arc::clone(
-                            parameters
+                            inputs
+                                .parameters
                                 .iter()
                                 .chain(&further)
                                 .nth(at)
@@ -227,13 +245,21 @@ impl Interpreter<'_> {
                         ))
                     };
                     return expression
-                        .evaluate(1, &[], parameter, &self.session.execution(&[]))
+                        .evaluate(
+                            1,
+                            &[],
+                            parameter,
+                            &ExecutionValues {
+                                functions: inputs.functions,
+                                ..self.session.execution(&[])
+                            },
+                        )
                         .await;
                 }
                 ValueNode::Call(code, nodes) => {
                     let mut arguments = Vec::with_capacity(nodes.len());
                     for node in nodes {
-                        arguments.push(self.compute(node, parameters).await?);
+                        arguments.push(self.compute(node, inputs).await?);
                     }
                     let routine =
                         compile(&self.session.routines.shared, &self.session.engine, code)?;
@@ -245,20 +271,20 @@ impl Interpreter<'_> {
                 }
                 ValueNode::Choice(branches, otherwise) => {
                     for [condition, value] in branches {
-                        if truth_of(&self.compute(condition, parameters).await?) == Some(true) {
-                            return self.compute(value, parameters).await;
+                        if truth_of(&self.compute(condition, inputs).await?) == Some(true) {
+                            return self.compute(value, inputs).await;
                         }
                     }
                     if let Some(value) = otherwise {
-                        return self.compute(value, parameters).await;
+                        return self.compute(value, inputs).await;
                     }
                 }
                 ValueNode::Connective(deciding, nodes) => {
-                    return self.connect(*deciding, nodes, parameters).await;
+                    return self.connect(*deciding, nodes, inputs).await;
                 }
                 ValueNode::Coalesce(nodes) => {
                     for node in nodes {
-                        let value = self.compute(node, parameters).await?;
+                        let value = self.compute(node, inputs).await?;
                         if value.logical_null_count() == 0 {
                             return Ok(value);
                         }
@@ -274,11 +300,11 @@ impl Interpreter<'_> {
         &mut self,
         deciding: bool,
         nodes: &[ValueNode],
-        parameters: &[ArrayRef],
+        inputs: NodeInputs<'_>,
     ) -> Result<ArrayRef, Error> {
         let mut result = Some(!deciding);
         for node in nodes {
-            let value = self.compute(node, parameters).await?;
+            let value = self.compute(node, inputs).await?;
             match truth_of(&value) {
                 Some(truth) if truth == deciding => return Ok(value),
                 truth => result = result.and(truth),

@@ -16,7 +16,9 @@ use hypertide_runtime::{
 use hypertide_sql::{
     binder::{
         label_results,
-        statement::{Action, BoundChange, Conflict, Insertion, bind_timeless_insert},
+        statement::{
+            Action, BoundChange, BoundStatement, Conflict, Insertion, Part, bind_reusable_statement,
+        },
         tree::{BoundQuery, Relation, Scalar, ScalarKind},
     },
     parser::{
@@ -87,21 +89,22 @@ impl CompiledInsert {
             unreachable!("a template is an INSERT")
         };
         check_expressions(&change.tree)?;
-        frame.statement.text = Arc::from(listed.list.template.text.as_str());
+        frame.statement.text = Arc::clone(&listed.template.text);
         let declared = listed.list.template.parameters.clone();
         let owned = frame.clone();
         let listed = Arc::clone(listed);
         let tree = change.tree.as_ref().clone();
         let binding = bind(&frame, tree, declared, move |tree, schema, environment| {
-            let Some((mut bound, parameters)) = bind_timeless_insert(tree, schema, environment)?
-            else {
+            let BoundStatement { steps, body, parameters, is_timeless } =
+                bind_reusable_statement(tree, schema, environment)?;
+            let (Part::Change(mut bound), true) = (body, is_timeless && steps.is_empty()) else {
                 return Ok(None);
             };
             if let Some(returning) = &mut bound.returning {
                 label_results(&mut returning.query, schema)?;
                 name_objects(&mut returning.query, schema);
             }
-            Self::of_bound(&owned, &listed.list, bound, parameters)
+            Self::of_bound(&owned, &listed.list, *bound, parameters)
         });
         let Some(mut insert) = binding.await? else { return Ok(None) };
         for kind in RuleKind::all_of(&insert.table) {
@@ -229,7 +232,7 @@ matches!(cell, CompiledCell::Sequence(id) if *first_columns.entry(*id).or_insert
 }
 
 /// Returns true for `clock_timestamp()`. Computed for a whole group at once, its rows would share a microsecond.
-fn reads_running_clock(value: &Scalar) -> bool {
+pub(crate) fn reads_running_clock(value: &Scalar) -> bool {
     value.any(&mut |part| {
         matches!(&part.kind, ScalarKind::Call(procedure, _) if procedure.name == "clock_timestamp")
     })

@@ -1,22 +1,30 @@
-//! An `INSERT … VALUES` that is split into its values and a template, and the compiled forms of that template.
+//! An `INSERT … VALUES` that is split into its values and a template, which is its shape in the statement cache.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use hypertide_distributed::Snapshot;
-use hypertide_meta::{Image, catalog::Catalog};
+use hypertide_meta::Image;
 use hypertide_sql::{
     parser::{
         HasEffects, ParsedSize, Statement, parse,
         value_list::{TemplateText, ValueList, ValueSlot},
     },
-    pg_types::{pg_type::PgType, text_output::TextStyle},
+    pg_types::pg_type::PgType,
 };
 
 use super::{CompiledInsert, cell_values::ReadLiteral, or_planned};
-use crate::{Session, session::frame::PLAN_CACHE};
+use crate::{
+    Session,
+    session::{
+        frame::PLAN_CACHE,
+        routines::lock,
+        statement_cache::{
+            CachedStatement, StatementForm,
+            shapes::{BindingContext, StatementKey},
+        },
+    },
+};
 
-/// Greatest number of compiled forms of a template. The oldest one yields to a new one.
-const FORMS_MAX: usize = 16;
 /// Length of a statement up to which it keeps the values of its literals.
 const KEEPING_BYTES_MAX: usize = 4 << 10;
 
@@ -28,26 +36,18 @@ pub struct ListedInsert {
     pub(super) list: ValueList,
     /// A place for each column if the statement is short and has one row, else empty.
     pub(super) literals: Vec<OnceLock<ReadLiteral>>,
-    template: Arc<InsertTemplate>,
+    pub(super) template: Arc<InsertTemplate>,
+    /// The entry of its last execution, which saves a prepared statement the search.
+    last_entry: Mutex<Option<(Arc<BindingContext>, Arc<CachedStatement>)>>,
 }
 
 /// The part that all statements with one [`TemplateText`] share.
 #[derive(Debug)]
-pub(super) struct InsertTemplate {
+pub(crate) struct InsertTemplate {
     statement: Arc<Statement>,
     tree_bytes: usize,
-    forms: Mutex<Vec<CompiledForm>>,
-}
-
-/// The outcome of compiling a template, with all that the binder took from the session.
-#[derive(Debug)]
-struct CompiledForm {
-    user: String,
-    search_path: Option<String>,
-    style: TextStyle,
-    definitions: Catalog,
-    /// `None` if each execution must be planned.
-    insert: Option<Arc<CompiledInsert>>,
+    /// The text that was parsed. Other statements may have other comments.
+    pub(super) text: Arc<str>,
 }
 
 impl Session {
@@ -58,15 +58,20 @@ impl Session {
         list: ValueList,
         has_effects: HasEffects,
     ) -> Option<Arc<ListedInsert>> {
-        let templates = self.settings.on(PLAN_CACHE).then_some(&self.engine.compiled.templates)?;
-        let template = templates.get(&list.template).unwrap_or_else(|| {
-            let parsed = InsertTemplate::parse(&list.template, has_effects);
-            templates.insert(list.template.clone(), parsed.clone());
-            parsed
-        })?;
+        let context = self.settings.on(PLAN_CACHE).then(|| BindingContext::of(self))?;
+        let entry = self
+            .engine
+            .statements
+            .entries
+            .get(&StatementKey::of_template(&list.template, &context));
+        let template = match entry.as_ref().map(|entry| &entry.form) {
+            Some(StatementForm::Listed(template, _)) => Arc::clone(template),
+            _ => InsertTemplate::parse(&list.template, has_effects)?,
+        };
+        let last_entry = Mutex::new(entry.map(|entry| (context, entry)));
         let keeps_literals = list.rows == 1 && sql.len() <= KEEPING_BYTES_MAX;
         let literals = vec![OnceLock::new(); if keeps_literals { list.columns.len() } else { 0 }];
-        Some(Arc::new(ListedInsert { sql: Arc::clone(sql), list, literals, template }))
+        Some(Arc::new(ListedInsert { sql: Arc::clone(sql), list, literals, template, last_entry }))
     }
 
     /// Returns the compiled form of an INSERT for this session and this catalog; `None` if it must be planned.
@@ -75,36 +80,43 @@ impl Session {
         listed: &Arc<ListedInsert>,
         image: &Arc<Image>,
     ) -> Option<Arc<CompiledInsert>> {
-        let template = self.settings.on(PLAN_CACHE).then_some(&listed.template)?;
-        let user = self.current_user();
-        let search_path = self.settings.get("search_path");
-        let style = self.settings.text_style();
-        let is_own = |form: &CompiledForm| {
-            form.user == user
-                && form.definitions.scope() == image.catalog.scope()
-                && form.search_path.as_deref() == search_path
-                && form.style == style
+        self.settings.on(PLAN_CACHE).then_some(())?;
+        let last = lock(&listed.last_entry).clone();
+        let entry = match last {
+            Some((context, entry)) if context.is_of(self) && entry.is_valid_in(&image.catalog) => {
+                entry
+            }
+            _ => Box::pin(self.find_or_compile_insert(listed, image)).await?,
         };
-        if let Some(form) = template.lock().iter().find(|form| is_own(form))
-            && form.definitions.shares_definitions(&image.catalog)
-        {
-            return form.insert.clone();
-        }
-        // An error here concerns only this session, so the template does not remember it.
-        let frame = or_planned(self.frame_of(Snapshot::newest_of(Arc::clone(image))).map(Some))?;
-        let insert = or_planned(Box::pin(CompiledInsert::new(frame, listed)).await).map(Arc::new);
-        let mut forms = template.lock();
-        forms.retain(|form| !is_own(form));
-        forms.truncate(FORMS_MAX - 1);
-        let form = CompiledForm {
-            user: user.to_owned(),
-            search_path: search_path.map(str::to_owned),
-            style,
-            definitions: image.catalog.only_definitions(),
-            insert: insert.clone(),
+        let StatementForm::Listed(_, insert) = &entry.form else {
+            unreachable!("its key is a template")
         };
-        forms.insert(0, form);
-        insert
+        insert.clone()
+    }
+
+    async fn find_or_compile_insert(
+        &self,
+        listed: &Arc<ListedInsert>,
+        image: &Arc<Image>,
+    ) -> Option<Arc<CachedStatement>> {
+        let context = BindingContext::of(self);
+        let key = StatementKey::of_template(&listed.list.template, &context);
+        let entries = &self.engine.statements.entries;
+        let entry = match entries.get(&key).filter(|entry| entry.is_valid_in(&image.catalog)) {
+            Some(entry) => entry,
+            None => {
+                // An error here concerns only this session, so the cache does not remember it.
+                let frame =
+                    or_planned(self.frame_of(Snapshot::newest_of(Arc::clone(image))).map(Some))?;
+                let insert = or_planned(CompiledInsert::new(frame, listed).await).map(Arc::new);
+                let form = StatementForm::Listed(Arc::clone(&listed.template), insert);
+                let entry = Arc::new(CachedStatement::new(&image.catalog, form));
+                entries.insert(key, Arc::clone(&entry));
+                entry
+            }
+        };
+        *lock(&listed.last_entry) = Some((context, Arc::clone(&entry)));
+        Some(entry)
     }
 }
 
@@ -148,11 +160,11 @@ impl InsertTemplate {
         let statement = parse(&template.text, has_effects).ok()?;
         matches!(statement, Statement::Change(_)).then(|| {
             let tree_bytes = ParsedSize::of(&template.text).tree;
-            Arc::new(Self { statement: Arc::new(statement), tree_bytes, forms: Mutex::default() })
+            Arc::new(Self {
+                statement: Arc::new(statement),
+                tree_bytes,
+                text: Arc::from(template.text.as_str()),
+            })
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<CompiledForm>> {
-        self.forms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

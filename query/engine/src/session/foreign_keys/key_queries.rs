@@ -18,10 +18,17 @@ use hypertide_write::references::{ChangedSide, DigestSet, KeyValues};
 use sqlparser::ast::Statement as Ast;
 
 use super::violation::violation;
-use crate::session::{Frame, compiled::KeyLookups, plan_query};
+use crate::session::{
+    Frame,
+    compiled::KeyLookups,
+    plan_query,
+    statement_cache::{StatementKind, shapes::StatementShapes},
+};
 
 /// Number of keys up to which a condition lists their values, so that scans skip chunks and blocks.
 const LISTED_KEYS_MAX: usize = 256;
+/// Number of values up to which a statement is compiled. Each number is a shape of its own.
+const CACHED_VALUES_MAX: usize = 16;
 
 /// The parts of a statement on one table of a foreign key.
 pub(crate) struct KeyStatement<'a> {
@@ -76,6 +83,17 @@ impl<'a> KeyStatement<'a> {
             frame.add_computed(vec![("keys".to_owned(), Arc::new(keys))]);
         }
         Ok((one_statement(sql)?, frame))
+    }
+
+    /// Returns the shape of a [parsed](Self::parse) statement; `None` if it has too many keys for the cache.
+    pub(crate) fn shapes_of<'s>(
+        &self,
+        frame: &Frame,
+        sql: &'s str,
+        ast: &'s Ast,
+    ) -> Option<StatementShapes<'s>> {
+        let are_few = self.keys.is_empty() && (1..=CACHED_VALUES_MAX).contains(&self.values.len());
+        are_few.then(|| StatementShapes::of_constraint(frame, sql, ast))?
     }
 
     /// Returns a condition with the values of each column; none for many keys.
@@ -142,12 +160,18 @@ impl<'a> KeyStatement<'a> {
         from: &str,
         clauses: &str,
     ) -> Result<Vec<KeyValues<'a>>, Error> {
-        let (query, frame) = self.parse(
-            frame,
-            &format!("SELECT {} FROM {from} AS t WHERE {clauses}", self.each_column("", ", ")),
-        )?;
-        let rows =
-            plan_query::plan_query(&frame, &query, &self.values).await?.collect(&frame.ctx).await?;
+        let sql = format!("SELECT {} FROM {from} AS t WHERE {clauses}", self.each_column("", ", "));
+        let (query, frame) = self.parse(frame, &sql)?;
+        let rows = if let Some(shapes) = self.shapes_of(&frame, &sql, &query)
+            && let Some((_, hit)) =
+                shapes.find_or_admit(&frame, StatementKind::Query(&self.values)).await
+            && let Some(query) = hit.entry.query()
+            && let Some(started) = frame.start_program(query.program.as_ref(), &self.values).await
+        {
+            vec![frame.finish_program(started, &self.values).await?]
+        } else {
+            plan_query::plan_query(&frame, &query, &self.values).await?.collect(&frame.ctx).await?
+        };
         let rows = rows.iter().filter(|rows| rows.num_rows() > 0);
         rows.map(|rows| KeyValues::of_rows(self.link.key, self.side, self.table, rows)).collect()
     }

@@ -8,6 +8,7 @@ use hypertide_planner::{
     catalog_function::{
         call_order::{find_batched_calls, mark_calls},
         lock_calls::is_single_row,
+        slot::link_slots,
         state_use::{CallCensus, StateUse},
         subplan::SubplanRunner,
     },
@@ -32,6 +33,7 @@ impl Frame {
         values: &[ScalarValue],
         outer: &StateUse,
     ) -> CallCensus {
+        link_slots(relation, &self.functions);
         mark_calls(relation, outer, &self.subplan_runner(values));
         let census = CallCensus::of(relation);
         match find_batched_calls(relation, outer) {

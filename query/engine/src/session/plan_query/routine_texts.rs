@@ -31,13 +31,32 @@ pub(crate) async fn bind_call(
     call: &Function,
     parameters: Vec<Option<PgType>>,
 ) -> Result<(RoutineInstance, BoundQuery), Error> {
-    let tree = Ast::Call(call.clone());
+    Ok(bind_procedure(frame, Ast::Call(call.clone()), parameters).await?.0)
+}
+
+/// Like [`bind_call`]; `None` if the text may mean something else at another time.
+pub(crate) async fn bind_timeless_call(
+    frame: &Frame,
+    call: &Ast,
+    parameters: Vec<Option<PgType>>,
+) -> Result<Option<(RoutineInstance, BoundQuery)>, Error> {
+    let (bound, reads_clock) = bind_procedure(frame, call.clone(), parameters).await?;
+    Ok((!reads_clock).then_some(bound))
+}
+
+/// Also returns true if a literal has read the clock.
+async fn bind_procedure(
+    frame: &Frame,
+    tree: Ast,
+    parameters: Vec<Option<PgType>>,
+) -> Result<((RoutineInstance, BoundQuery), bool), Error> {
     query_task::charge_plans(&frame.ctx, &tree)?;
     let binding = bind(frame, tree, parameters, |tree, schema, environment| {
         let Ast::Call(call) = tree else { unreachable!("it was made of a call") };
-        let (instance, mut inputs) = Binder::new(schema, environment).bind_procedure_call(call)?;
+        let mut binder = Binder::new(schema, environment);
+        let (instance, mut inputs) = binder.bind_procedure_call(call)?;
         label_results(&mut inputs, schema)?;
-        Ok((instance, inputs))
+        Ok(((instance, inputs), binder.reads_clock()))
     });
     binding.await
 }

@@ -22,8 +22,7 @@ use super::{SessionRoutines, lock, routine_scope::CallSite};
 use crate::{
     Session,
     session::{
-        Frame, SessionLogin, frame::CatalogUse, routine_code::RoutineCode,
-        transaction_block::TransactionBlock,
+        Frame, SessionLogin, routine_code::RoutineCode, transaction_block::TransactionBlock,
     },
 };
 
@@ -117,12 +116,6 @@ impl PlanLink {
 }
 
 impl Frame {
-    /// Records that the binder has chosen a routine.
-    pub(crate) fn note_bound_routine(&self, routine: BoundRoutine) {
-        self.note_catalog_use(CatalogUse::Content);
-        lock(&self.link.bound).push(routine);
-    }
-
     /// Creates a detached copy of the statement's session.
     pub(crate) fn detached_session(&self) -> Session {
         let Self { engine, link, facts, .. } = self;

@@ -8,6 +8,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use hypertide_planner::{
     catalog_function::{
         lock_calls::is_lock_function,
+        slot::is_slot_call,
         state_use::{CallCensus, StateUse},
     },
     compiled_expression::CompiledExpression,
@@ -25,13 +26,17 @@ use hypertide_sql::{
 use sqlparser::ast::{Expr, Query};
 
 use super::value::is_record_array;
-use crate::session::{Frame, plan_query::bind, routine_code::RoutineCode};
+use crate::session::{
+    Frame, plan_query::bind, routine_code::RoutineCode,
+    statement_cache::function_slots::FunctionSlots,
+};
 
 /// An expression that is ready to run.
 #[derive(Debug)]
 pub(crate) struct SimpleExpression {
     pub(crate) root: ValueNode,
     pub(crate) pg_type: PgType,
+    pub(crate) functions: FunctionSlots,
     /// False if it holds the state of the session, or a literal such as `'now'`.
     pub(crate) is_reusable: bool,
     /// True if nobody can tell how often and when it is computed.
@@ -62,6 +67,7 @@ impl SimpleExpression {
         {
             return Ok(None);
         }
+        let frame = &frame.with_slots();
         let owned = frame.clone();
         bind(
             frame,
@@ -81,11 +87,11 @@ impl SimpleExpression {
                     return Ok(None);
                 }
                 let is_reusable = !binder.reads_clock()
-                    && !scalar
-                        .any(&mut |part| is_external(part) && compiler.code_of(part).is_none());
+                    && !scalar.any(&mut |part| is_external(part) && !is_slot_call(part));
                 Ok(Some(Self {
                     root: compiler.compile(&scalar)?,
                     pg_type: column.pg_type,
+                    functions: owned.take_slots(),
                     is_reusable,
                     is_pure: is_pure(&scalar),
                 }))
@@ -111,6 +117,7 @@ impl SimpleExpression {
             Ok(Self {
                 root,
                 pg_type: owned.user_types().base_type(target),
+                functions: FunctionSlots::default(),
                 is_reusable: !scalar.any(&mut is_external),
                 is_pure: is_pure(&scalar),
             })
@@ -132,7 +139,10 @@ struct NodeCompiler<'a> {
 impl NodeCompiler<'_> {
     fn code_of(&self, part: &Scalar) -> Option<Arc<RoutineCode>> {
         let ScalarKind::External(udf, _) = &part.kind else { return None };
-        self.frame.link.code_of(udf)
+        match &self.frame.slots {
+            Some(slots) => slots.code_of(udf),
+            None => self.frame.link.code_of(udf),
+        }
     }
 
     fn has_calls(&self, scalar: &Scalar) -> bool {

@@ -1,6 +1,6 @@
 //! Runs queries from the statement cache.
 //!
-//! While the log is calm, a query starts at the local snapshot, beside its read barrier. Its rows count only if the barrier
+//! While the log is calm, a query without calls starts at the local snapshot, beside its read barrier. Its rows count only if the barrier
 //! confirms that snapshot; otherwise it starts again. That is safe, because these queries have no effects.
 
 use std::{
@@ -16,19 +16,18 @@ use datafusion::{
 };
 use futures::{FutureExt as _, StreamExt as _, future::try_join};
 use hypertide_distributed::Snapshot;
-use hypertide_planner::reusable_query::{ReusableQuery, single_batch};
+use hypertide_planner::{
+    reusable_query::{ReusableQuery, in_batches, single_batch},
+    row_program::RowProgram,
+};
 use hypertide_runtime::Error;
-use hypertide_sql::pg_types::pg_type::PgType;
-use sqlparser::ast::Statement as Ast;
+use hypertide_write::kept_rows::KeptRows;
 
 use crate::{
     Prepared, Session,
-    session::{
-        Frame,
-        plan_query::lowering_environment,
-        statement_cache::{CachedStatement, StatementHit},
-    },
-    statements::{describe::Description, stale_snapshot_retry::StaleSnapshotRetry},
+    routines::plan_calls::{finish_with_calls, needs_all_calls},
+    session::{Frame, plan_query::lowering_environment, statement_cache::CachedStatement},
+    statements::stale_snapshot_retry::StaleSnapshotRetry,
 };
 
 /// The rows of a query; `None` if it must be planned.
@@ -47,14 +46,19 @@ pub(super) async fn run(
     values: &[ScalarValue],
 ) -> Result<Option<SendableRecordBatchStream>, Error> {
     let Some(hit) = session.cached_statement(prepared) else { return Ok(None) };
-    let Some(query) = &hit.entry.query else { return Ok(None) };
-    let values_in_use = hit.literals.as_deref().unwrap_or(values);
+    let Some(query) = hit.entry.query() else { return Ok(None) };
+    let values_in_use = &*hit.values(values);
+    if !hit.entry.functions.is_empty() {
+        return Box::pin(run_calling(session, &hit.entry, values_in_use)).await;
+    }
     // In REPEATABLE READ, any query fixes the snapshot.
     if let Some(program) = &query.program
         && !hit.entry.uses_catalog()
         && !session.repeats_reads()
     {
-        return Ok(program.run(&session.execution(values_in_use), None).await.map(single_batch));
+        let execution = session.execution(values_in_use);
+        let Some(started) = program.start(&execution, None).await else { return Ok(None) };
+        return Ok(Some(single_batch(started.finish(&execution).await?)));
     }
     let execution = CachedExecution { cached: &hit.entry, query, values: values_in_use };
     let (frame, rows) = Box::pin(execution.run(session)).await?;
@@ -68,27 +72,50 @@ pub(super) async fn run(
     }))
 }
 
-/// Describes a query if the cache has it. `frame` has the local catalog.
-pub(crate) fn describe_cached(
-    session: &Session,
-    frame: &Frame,
-    sql: &str,
-    ast: &Ast,
-    hints: &[Option<PgType>],
-) -> Option<Description> {
-    let StatementHit { entry, literals } = session.cached_text(sql, ast, hints.to_vec())?;
-    let ReusableQuery { program, scan } =
-        entry.query.as_ref().filter(|_| entry.is_valid_at(&frame.snapshot))?;
-    let parameters = match literals {
-        Some(values) => scan
-            .as_ref()?
-            .lower_conditions(&lowering_environment(frame, &values))
-            .map(|_| Vec::new())?,
-        None => entry.parameters.clone(),
+/// Runs a query that calls functions of its session. If it is a transaction of its own and loses a conflict at its commit, it runs again.
+async fn run_calling(
+    session: &mut Session,
+    entry: &CachedStatement,
+    values: &[ScalarValue],
+) -> Result<Option<SendableRecordBatchStream>, Error> {
+    let program = entry.query().and_then(|query| query.program.as_ref());
+    if program.is_none_or(RowProgram::skip_run) {
+        return Ok(None);
+    }
+    let mut attempts = 0;
+    let rows = loop {
+        let mut frame = session.frame().await?;
+        if !entry.is_valid_at(&frame.snapshot) || !entry.functions.link(&mut frame) {
+            return Ok(None);
+        }
+        let _abandon_calls = frame.link.abandoned.drop_guard_ref();
+        let started = frame.start_program(program, values).await;
+        let Some(started) = started.filter(|own| needs_all_calls(session, own)) else {
+            return Ok(None);
+        };
+        if !frame.link.needs_session() {
+            break keep_rows(&frame, frame.finish_program(started, values).await).await?;
+        }
+        let statement = session.begin_calling_statement();
+        let rows =
+            keep_rows(&frame, finish_with_calls(session, &frame, started, values).await).await;
+        if rows.is_err() {
+            break statement.end(session, rows).await?;
+        }
+        if let Some(rows) = statement.end_attempt(session, rows, &mut attempts).await? {
+            break rows;
+        }
     };
-    let columns =
-        scan.as_ref().map(|own| &own.columns).or(program.as_ref().map(|own| &own.columns));
-    Some((parameters, columns.cloned()))
+    Ok(Some(rows))
+}
+
+/// Charges rows to the memory of all queries while the client reads them.
+async fn keep_rows(
+    frame: &Frame,
+    rows: Result<RecordBatch, Error>,
+) -> Result<SendableRecordBatchStream, Error> {
+    let mut rows = in_batches(rows?);
+    Ok(KeptRows::collect(frame.engine.row_limit(), &mut rows).await?.result_stream(&rows.schema()))
 }
 
 /// A cached query with the values of its parameters.
@@ -155,10 +182,8 @@ impl CachedExecution<'_> {
         if !self.cached.is_valid_at(&frame.snapshot) {
             return Ok(None);
         }
-        if let Some(program) = &self.query.program
-            && let Some(rows) = program.run(&frame.execution(self.values), Some(&frame.ctx)).await
-        {
-            return Ok(Some(StartedRows::Whole(rows)));
+        if let Some(started) = frame.start_program(self.query.program.as_ref(), self.values).await {
+            return Ok(Some(StartedRows::Whole(frame.finish_program(started, self.values).await?)));
         }
         let Some(scan) = &self.query.scan else { return Ok(None) };
         let rows = scan.execute(&lowering_environment(frame, self.values), &frame.ctx).await?;

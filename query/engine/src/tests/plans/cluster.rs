@@ -53,7 +53,7 @@ use hypertide_storage::{
 };
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
-use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, service::Routes};
 
 use crate::{
@@ -185,7 +185,7 @@ fn serve(listener: TcpListener, routes: Routes) -> (JoinHandle<()>, oneshot::Sen
                 std::future::pending::<()>().await;
             }
         };
-        let incoming = TcpListenerStream::new(listener);
+        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         server.serve_with_incoming_shutdown(incoming, told).await.expect("it serves");
     });
     (server, hang_up)

@@ -3,7 +3,7 @@
 use datafusion::common::ScalarValue;
 use hypertide_sql::parser::Statement;
 
-use super::TwinSessions;
+use super::{StatementShapes, TwinSessions};
 
 /// Conditions with the literals that replace `#`, separated by `|`. The cache must know the last text before it runs.
 const SHARED: [(&str, &str); 19] = [
@@ -161,10 +161,34 @@ fn a_text_with_undeclared_parameters_is_described_from_the_cache() {
             .unwrap();
     }
     let Statement::Query(ast) = &*first.statement else { panic!("it is a query") };
-    assert!(session.cached_text(sql, ast, Vec::new()).is_some());
+    let shapes = StatementShapes::of_text(session, sql, ast, Vec::new()).unwrap();
+    assert!(shapes.find(&session.engine.catalog.image().catalog).is_some());
     let simple = session.parse(sql).unwrap();
     let error = cluster.block_on(session.execute(&simple, Vec::new())).err().unwrap();
     assert_eq!(error.state.0, "42P02");
     cluster.run(session, "ALTER TABLE m DROP v");
     assert!(cluster.block_on(session.prepare(sql, &[])).is_err());
+}
+
+#[test]
+fn literals_that_give_a_statement_its_meaning_stay_in_its_shape() {
+    let mut twins = TwinSessions::with_own(&[
+        "CREATE TABLE t AS SELECT n AS a, -n AS b FROM generate_series(1, 4) n",
+    ]);
+    for (query, literals) in [
+        ("a, b FROM t ORDER BY # LIMIT 2", "1|2|1|2|3"),
+        ("DISTINCT ON (#) a / 2, b FROM t ORDER BY #, a", "1|2|1|2"),
+        ("a + # FROM t GROUP BY ROLLUP (a, a + 1) ORDER BY 1", "2|3|4|1"),
+        ("char #, #::interval hour, pg_typeof(#)", "'10'|'20'|'30'"),
+        ("a FROM t WHERE char # = '30' ORDER BY 1", "'10'|'20'|'30'"),
+        ("#::regclass", "'t'|'pg_class'|'1259'|'t'"),
+        ("'/*#' -- */", "1|2|3|4"),
+        ("1 AS \"/*#\" -- */", "1|1|1|2"),
+        ("a * # FROM t ORDER BY 1", "1.5|2.50|1e30|0.001"),
+    ] {
+        for literal in literals.split('|') {
+            let sql = format!("SELECT {}", query.replace('#', literal));
+            assert!(!twins.both(&sql).contains("XX000"), "{sql}");
+        }
+    }
 }

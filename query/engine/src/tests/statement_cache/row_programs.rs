@@ -1,9 +1,6 @@
 //! Tests that row programs and compiled changes have the answers and effects of plans.
 
-use hypertide_sql::parser::Statement;
-
 use super::TwinSessions;
-use crate::{Session, dml::change::part_programs::compile_parts};
 
 /// Each session has these tables in a schema of its own.
 const TABLES: [&str; 6] = [
@@ -196,14 +193,7 @@ const CHANGES: &[(&str, &str)] = &[
 
 impl TwinSessions {
     fn with_ordinary_tables() -> Self {
-        let mut twins = Self::start();
-        for (session, schema) in [(&mut twins.cached, "cached"), (&mut twins.planned, "planned")] {
-            let own = [format!("CREATE SCHEMA {schema}"), format!("SET search_path = {schema}")];
-            for sql in own.iter().map(String::as_str).chain(TABLES) {
-                let output = twins.cluster.run(session, sql);
-                assert!(!output.contains("ERROR"), "{sql}: {output}");
-            }
-        }
+        let mut twins = Self::with_own(&TABLES);
         twins.cluster.flush();
         twins.both("CREATE INDEX ON o (customer)");
         twins
@@ -211,26 +201,15 @@ impl TwinSessions {
 
     /// Returns true if the statement has programs in the cache, and those of a query return rows in its present snapshot.
     fn runs_without_plan(&mut self, sql: &str) -> bool {
-        let session: &mut Session = &mut self.cached;
-        let prepared = session.parse(sql).unwrap();
-        let frame = self.cluster.block_on(session.frame()).unwrap();
-        if let Statement::Change(change) = &*prepared.statement {
-            let borrowed = self.cluster.block_on(session.borrow_change(
-                &frame,
-                &prepared,
-                &change.tree,
-                compile_parts,
-            ));
-            return borrowed
-                .is_some_and(|(own, _)| own.programs.iter().all(|part| part.source.is_some()));
-        }
-        let Some(hit) = session.cached_statement(&prepared) else { return false };
-        let Some(program) = hit.entry.query.as_ref().and_then(|own| own.program.as_ref()) else {
-            return false;
+        let prepared = self.cached.parse(sql).unwrap();
+        let frame = self.cluster.block_on(self.cached.frame()).unwrap();
+        let Some(hit) = self.cached.cached_statement(&prepared) else {
+            return self.has_programs(sql);
         };
-        let values = hit.literals.unwrap_or_default();
+        let program = hit.entry.query().unwrap().program.as_ref();
         // A program that has needed a plan pauses.
-        (0..20).any(|_| self.cluster.block_on(frame.run_program(Some(program), &values)).is_some())
+        (0..20)
+            .any(|_| self.cluster.block_on(frame.start_program(program, &hit.literals)).is_some())
     }
 
     /// Compares the outputs for each literal, and returns true if the first text needs no plan afterwards.

@@ -21,6 +21,12 @@ impl Scalar {
         Self { kind: std::mem::replace(&mut self.kind, kind), pg_type: self.pg_type }
     }
 
+    /// Returns true for an expression whose first operand refers to the values of the others.
+    #[must_use]
+    pub fn shares_operands(&self) -> bool {
+        matches!(&self.kind, ScalarKind::Call(function, _) if function.oid == WITH_OPERANDS.oid)
+    }
+
     /// Lets a subquery call its volatile functions only if a row needs its value.
     pub fn run_on_demand(&mut self) {
         self.kind = ScalarKind::Call(ProcedureRef(&ON_DEMAND), vec![self.clone()]);

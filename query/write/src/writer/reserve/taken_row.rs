@@ -23,6 +23,16 @@ impl Writer {
             && self.context.backoff.admit_write(table.id, WriteAssumption::FreeRow)
     }
 
+    /// Counts a change that assigns a unique key, and returns true if it may assume that the key keeps its value.
+    pub fn may_assume_same_keys(&self, table: &Table) -> bool {
+        self.context.backoff.admit_write(table.id, WriteAssumption::SameKeys)
+    }
+
+    /// Notes that a taken row has got another key, for which it is reserved a second time.
+    pub fn note_changed_key(&self, table: &Table) {
+        self.context.backoff.note_refusal(table.id, WriteAssumption::SameKeys);
+    }
+
     /// Deletes or locks a row that is not in the buffer, if it is free and `exists` at the snapshot of the tombstone. Otherwise returns false,
     /// and has written nothing. The future is always awaited, unless this fails.
     pub async fn try_take_row(

@@ -1,4 +1,4 @@
-//! Takes the literals out of WHERE and SET clauses, so that statements which differ only in them can share a plan.
+//! Takes the literals out of a statement, so that texts which differ only in them have one shape.
 //!
 //! ```text
 //! WHERE host = 'a' AND time > now() - interval '3 hours' AND v > -5
@@ -7,6 +7,8 @@
 //!
 //! A quoted literal gets its type by the same rules as a parameter without a declared type. The places where the two
 //! differ keep their literals.
+
+mod literal_places;
 
 use std::ops::{ControlFlow, Range};
 
@@ -18,9 +20,10 @@ use sqlparser::{
     tokenizer::Location,
 };
 
+use self::literal_places::walk_values;
 use super::{
-    byte_position, change_in,
-    tree_walk::{WalkStep, walk, walk_expressions, walk_expressions_mut},
+    byte_position, fold,
+    tree_walk::{walk_expressions, walk_expressions_mut},
 };
 use crate::{
     pg_types::{catalog::catalog, pg_type::PgType, type_names::named_type},
@@ -32,12 +35,15 @@ const LITERALS_MAX: usize = 256;
 /// Stands for a literal in a masked text.
 const MASK: char = '\0';
 
-/// The literals in the WHERE and SET clauses of a statement, in the order of its text.
+/// The literals of a statement that are no part of its shape, in the order of its text.
 #[derive(Debug)]
-pub struct FilterLiterals(Vec<FilterLiteral>);
+pub struct ShapeLiterals {
+    all: Vec<ShapeLiteral>,
+    reach: LiteralReach,
+}
 
 #[derive(Debug)]
-struct FilterLiteral {
+struct ShapeLiteral {
     start: Location,
     /// Place of the token in the statement.
     bytes: Range<usize>,
@@ -47,27 +53,27 @@ struct FilterLiteral {
     pg_type: Option<PgType>,
 }
 
-/// The surroundings of an expression.
+/// The literals that become parameters. With fewer of them, a compiled statement knows more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LiteralPlace {
-    Condition,
-    /// A value of SET. The arguments of its functions keep their literals, which may name sequences or choose kernels.
-    Assignment,
-    Other,
+pub enum LiteralReach {
+    /// Those of WHERE and SET.
+    Filters,
+    /// Also those of select lists, VALUES, joins, calls, and the outermost LIMIT and OFFSET.
+    AllValues,
 }
 
-impl FilterLiterals {
+impl ShapeLiterals {
     /// Finds the literals of a statement that was parsed from `sql`; `None` if none can become a parameter.
     #[must_use]
-    pub fn of(statement: &Ast, sql: &str) -> Option<Self> {
+    pub fn of(statement: &Ast, sql: &str, reach: LiteralReach) -> Option<Self> {
         let mut literals = Vec::new();
         // The walk reaches a literal after the sign or the word `interval` that belongs to it.
         let mut visited = None;
-        let walked = walk_clauses(statement, |expr| {
+        let walked = walk_values(statement, reach, |expr| {
             if let Some(value) = literal_in(expr)
                 && visited.replace(value.span.start) != Some(value.span.start)
             {
-                literals.extend(FilterLiteral::of(expr, value, sql));
+                literals.extend(ShapeLiteral::of(expr, value, sql));
             }
             break_if(literals.len() > LITERALS_MAX)
         });
@@ -75,7 +81,7 @@ impl FilterLiterals {
         let are_apart =
             literals.array_windows().all(|[one, next]| one.bytes.end <= next.bytes.start);
         (walked.is_continue() && are_apart && !literals.is_empty() && !sql.contains(MASK))
-            .then_some(Self(literals))
+            .then_some(Self { all: literals, reach })
     }
 
     /// Returns the statement with a mark in place of each literal.
@@ -83,7 +89,7 @@ impl FilterLiterals {
     pub fn mask_text(&self, sql: &str) -> String {
         let mut masked = String::with_capacity(sql.len());
         let mut copied = 0;
-        for literal in &self.0 {
+        for literal in &self.all {
             masked.push_str(&sql[copied..literal.bytes.start]);
             masked.push(MASK);
             copied = literal.bytes.end;
@@ -94,25 +100,31 @@ impl FilterLiterals {
     /// Returns the type of each literal; `None` if its use determines it.
     #[must_use]
     pub fn declared_types(&self) -> Vec<Option<PgType>> {
-        self.0.iter().map(|literal| literal.pg_type).collect()
+        self.all.iter().map(|literal| literal.pg_type).collect()
     }
 
     /// Returns the value of each literal, for the input function of its type.
-    pub fn texts(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|literal| literal.text.as_str())
+    pub fn texts(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.all.iter().map(|literal| literal.text.as_str())
     }
 
-    /// Returns the statement with parameters in place of the literals; `None` if it might then mean something else.
+    /// Returns the statement with parameters in place of the literals, which follow the `given` ones; `None` if it might then mean something else.
     #[must_use]
-    pub fn parameterize(&self, statement: &Ast) -> Option<Ast> {
-        let is_parameter = |expr: &Expr| {
-            matches!(expr, Expr::Value(ValueWithSpan { value: Value::Placeholder(_), .. }))
+    pub fn parameterize(&self, statement: &Ast, given: usize) -> Option<Ast> {
+        let is_unknown_parameter = |expr: &Expr| {
+            let Expr::Value(ValueWithSpan { value: Value::Placeholder(name), .. }) = expr else {
+                return false;
+            };
+            let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
+            number.is_none_or(|number| number > given)
         };
-        walk_expressions(statement, |expr| break_if(is_parameter(expr))).continue_value()?;
-        walk_clauses(statement, |expr| break_if(needs_literals(expr))).continue_value()?;
+        walk_expressions(statement, |expr| break_if(is_unknown_parameter(expr)))
+            .continue_value()?;
+        walk_values(statement, self.reach, |expr| break_if(needs_literals(expr)))
+            .continue_value()?;
         let mut statement = statement.clone();
         let walked = walk_expressions_mut(&mut statement, |expr| {
-            if let Some(parameter) = self.parameter_for(expr) {
+            if let Some(parameter) = self.parameter_for(expr, given) {
                 *expr = parameter;
             }
             ControlFlow::<()>::Continue(())
@@ -121,10 +133,10 @@ impl FilterLiterals {
     }
 
     /// Returns the replacement of an expression whose parts are replaced already.
-    fn parameter_for(&self, expr: &Expr) -> Option<Expr> {
+    fn parameter_for(&self, expr: &Expr, given: usize) -> Option<Expr> {
         let span = literal_in(expr)?.span;
-        let at = self.0.iter().position(|literal| literal.start == span.start)?;
-        let parameter = Value::Placeholder(format!("${}", at + 1));
+        let at = self.all.iter().position(|literal| literal.start == span.start)?;
+        let parameter = Value::Placeholder(format!("${}", given + at + 1));
         let data_type = match expr {
             Expr::TypedString(typed) => typed.data_type.clone(),
             Expr::Interval(_) => DataType::Interval { fields: None, precision: None },
@@ -141,7 +153,7 @@ impl FilterLiterals {
     }
 }
 
-impl FilterLiteral {
+impl ShapeLiteral {
     /// Reads the literal that [`literal_in`] found in an expression; `None` if it must stay in the text.
     fn of(expr: &Expr, value: &ValueWithSpan, sql: &str) -> Option<Self> {
         let start = value.span.start;
@@ -165,61 +177,17 @@ impl FilterLiteral {
                     && interval.leading_field.is_none()
                     && !before.trim_end().ends_with(')')
             }
-            Expr::TypedString(typed) => pg_type.is_none() && !typed.uses_odbc_syntax,
+            // A cast to `char` would cut the text.
+            Expr::TypedString(typed) => {
+                pg_type.is_none()
+                    && !typed.uses_odbc_syntax
+                    && !matches!(typed.data_type, DataType::Char(_) | DataType::Character(_))
+            }
             _ => true,
         };
         let bytes = before.len()..before.len() + written.len();
         (is_plain && rest.starts_with(&written)).then_some(Self { start, bytes, text, pg_type })
     }
-}
-
-/// Visits the expressions whose literals may become parameters. A subquery in them counts only with its own WHERE clause.
-fn walk_clauses(
-    statement: &Ast,
-    mut visit: impl FnMut(&Expr) -> ControlFlow<()>,
-) -> ControlFlow<()> {
-    let mut clauses = clauses_of(statement);
-    let mut open = Vec::new();
-    walk(statement, |step| {
-        match step {
-            WalkStep::Query(query) => {
-                clauses.extend(change_in(&query.body).into_iter().flat_map(clauses_of));
-                open.push(LiteralPlace::Other);
-            }
-            WalkStep::Select(select) => {
-                let condition = select.selection.as_ref().map(std::ptr::from_ref);
-                clauses.extend(condition.map(|own| (own, LiteralPlace::Condition)));
-            }
-            WalkStep::Expr(expr) => {
-                let clause = clauses.iter().find(|(start, _)| std::ptr::eq(*start, expr));
-                let place = match clause.map(|(_, place)| place).or(open.last()) {
-                    Some(LiteralPlace::Assignment) if matches!(expr, Expr::Function(_)) => {
-                        LiteralPlace::Other
-                    }
-                    place => place.copied().unwrap_or(LiteralPlace::Other),
-                };
-                open.push(place);
-                if place != LiteralPlace::Other {
-                    return visit(expr);
-                }
-            }
-            WalkStep::QueryEnd | WalkStep::ExprEnd(_) => _ = open.pop(),
-            WalkStep::TableFactor(_) | WalkStep::Relation(_) => {}
-        }
-        ControlFlow::Continue(())
-    })
-}
-
-/// Returns the addresses of the condition and the new values of an UPDATE or DELETE.
-fn clauses_of(statement: &Ast) -> Vec<(*const Expr, LiteralPlace)> {
-    let (condition, assignments) = match statement {
-        Ast::Update(update) => (&update.selection, update.assignments.as_slice()),
-        Ast::Delete(delete) => (&delete.selection, [].as_slice()),
-        _ => return Vec::new(),
-    };
-    let values = assignments.iter().map(|own| (&own.value, LiteralPlace::Assignment));
-    let all = condition.iter().map(|own| (own, LiteralPlace::Condition)).chain(values);
-    all.map(|(expr, place)| (std::ptr::from_ref(expr), place)).collect()
 }
 
 /// Returns the token of an expression that the binder reads as one literal.
@@ -240,9 +208,11 @@ fn literal_in(expr: &Expr) -> Option<&ValueWithSpan> {
 fn needs_literals(expr: &Expr) -> bool {
     match expr {
         // Each comparison gives a literal on the left a type of its own, but a parameter has only one.
-        Expr::Between { expr, .. } | Expr::InList { expr, .. } => {
-            !matches!(**expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
-        }
+        Expr::Between { expr, .. } | Expr::InList { expr, .. } => may_lack_type(expr),
+        // The binder warns of an address in PostgreSQL's form.
+        Expr::BinaryOp { left, right, .. } => [(left, right), (right, left)]
+            .iter()
+            .any(|(one, other)| is_ctid(one) && literal_in(other).is_some()),
         Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
             named_type(data_type).is_ok_and(|target| {
                 let element = catalog().element_of(target).unwrap_or(target);
@@ -251,6 +221,39 @@ fn needs_literals(expr: &Expr) -> bool {
         }
         _ => false,
     }
+}
+
+fn is_ctid(expr: &Expr) -> bool {
+    match expr {
+        Expr::Identifier(name) => fold(name) == "ctid",
+        Expr::CompoundIdentifier(parts) => parts.last().is_some_and(|name| fold(name) == "ctid"),
+        _ => false,
+    }
+}
+
+/// Returns true if an expression may be a literal, or a row with one.
+fn may_lack_type(expr: &Expr) -> bool {
+    match expr {
+        Expr::Value(_) => true,
+        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => may_lack_type(inner),
+        Expr::Tuple(fields) => fields.iter().any(may_lack_type),
+        Expr::Function(call) => call.name.to_string().eq_ignore_ascii_case("row"),
+        _ => false,
+    }
+}
+
+/// Returns a text without the comments at its start and its end, in which drivers name the request of a statement.
+#[must_use]
+pub fn without_outer_comments(sql: &str) -> &str {
+    // With one of these, the marks may lie in a literal or in another comment.
+    let is_plain =
+        |comment: &str| ["/*", "*/", "--", "\n", "\r"].iter().all(|own| !comment.contains(own));
+    let sql = sql.trim_ascii().trim_end_matches(';');
+    let start = sql.strip_prefix("/*").and_then(|rest| rest.split_once("*/"));
+    let sql =
+        start.filter(|(own, _)| is_plain(own) && !own.ends_with('/')).map_or(sql, |(_, rest)| rest);
+    let end = sql.strip_suffix("*/").and_then(|rest| rest.rsplit_once("/*"));
+    end.filter(|(_, own)| is_plain(own)).map_or(sql, |(rest, _)| rest).trim_ascii()
 }
 
 /// Returns the type that the binder gives to a number.

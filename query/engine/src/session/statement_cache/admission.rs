@@ -1,0 +1,301 @@
+//! Decides when a shape is compiled, and compiles it. Many texts run only once, so most shapes wait for their second execution.
+
+use std::{
+    borrow::Cow,
+    collections::BTreeSet,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::{Arc, Mutex},
+};
+
+use arrow::datatypes::{DataType, SchemaRef};
+use datafusion::common::ScalarValue;
+use futures::future::BoxFuture;
+use hypertide_planner::{
+    cagg::finer_cagg::add_bucketed_tables, query_task::on_query_threads,
+    reusable_query::ReusableQuery, row_program::RowProgram,
+};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::{
+        statement::is_literal_insert,
+        tree::{BoundQuery, Scalar},
+    },
+    parser::LiteralReach,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
+use sqlparser::ast::Statement as Ast;
+
+use super::{
+    CachedStatement, StatementForm, StatementHit,
+    changes::{PartCompiler, compile_change},
+    shapes::{StatementKey, StatementShape, StatementShapes, TextKind},
+};
+use crate::session::{
+    Frame,
+    bound_caggs::{USE_CAGGS, use_caggs},
+    frame::CatalogUse,
+    plan_query::{
+        bind_change, bind_timeless, describe_query, describe_result, lowering_environment,
+        routine_texts::bind_timeless_call,
+    },
+    routine_code::RoutineCode,
+};
+
+/// The kind of a statement, with what its compiler needs.
+#[derive(Clone, Copy)]
+pub(crate) enum StatementKind<'a> {
+    /// The values of the parameters in one execution.
+    Query(&'a [ScalarValue]),
+    Call,
+    Change(PartCompiler),
+}
+
+/// A form with the types of its parameters; `None` if the shape must be planned.
+type CompiledShape = Result<Option<(StatementForm, Vec<PgType>)>, Error>;
+
+impl StatementShapes<'_> {
+    /// Returns the entry that is valid in a frame, which it compiles if that is due.
+    pub(crate) async fn find_or_admit(
+        &self,
+        frame: &Frame,
+        kind: StatementKind<'_>,
+    ) -> Option<(&StatementShape, StatementHit)> {
+        let catalog = &frame.snapshot.image.catalog;
+        if frame.snapshot.view.as_ref().is_some_and(|own| !own.catalog.shares_definitions(catalog))
+        {
+            return None;
+        }
+        if let Some(found) = self.find_runnable(catalog) {
+            return Some(found);
+        }
+        self.admit(frame, kind).await;
+        self.find_runnable(catalog)
+    }
+
+    /// Notes an execution without the cache, and compiles the first shape that is due.
+    pub(super) fn admit<'s>(
+        &'s self,
+        frame: &'s Frame,
+        kind: StatementKind<'s>,
+    ) -> BoxFuture<'s, ()> {
+        Box::pin(async move {
+            let is_valid =
+                |entry: &Arc<CachedStatement>| entry.is_valid_in(&frame.snapshot.image.catalog);
+            let filters = self.without(LiteralReach::Filters);
+            let variant = &filters.unwrap_or(&self.whole).key;
+            if let Some(shape) = self.without(LiteralReach::AllValues)
+                && shape.key != *variant
+                && !self.cache.entries.get(&shape.key).as_ref().is_some_and(is_valid)
+                && self.note_sighting(&shape.key, variant) == Some(false)
+                && (ShapeCompiler { shapes: self, shape, has_all_values: true })
+                    .keep(frame, kind)
+                    .await
+            {
+                return;
+            }
+            for shape in [filters, Some(&self.whole)] {
+                let Some(shape) = shape else { continue };
+                // A change that is not compiled takes more rounds.
+                let is_urgent =
+                    matches!(kind, StatementKind::Change(_)) && !shape.key.parameters.is_empty();
+                let is_compiled = match self.cache.entries.get(&shape.key) {
+                    Some(entry) if is_valid(&entry) => entry.is_compiled(),
+                    None if !is_urgent && self.note_sighting(&shape.key, &shape.key).is_none() => {
+                        false
+                    }
+                    _ => {
+                        ShapeCompiler { shapes: self, shape, has_all_values: false }
+                            .keep(frame, kind)
+                            .await
+                    }
+                };
+                if is_compiled {
+                    return;
+                }
+            }
+        })
+    }
+
+    /// Notes that a shape runs. Returns true if it last ran in the same variant; `None` if it has not run before.
+    fn note_sighting(&self, shape: &StatementKey, variant: &StatementKey) -> Option<bool> {
+        let [shape, variant] =
+            [shape, variant].map(|key| BuildHasherDefault::<DefaultHasher>::new().hash_one(key));
+        let earlier = self.cache.sightings.get(&shape);
+        self.cache.sightings.insert(shape, variant);
+        earlier.map(|own| own == variant)
+    }
+
+    /// Returns the syntax tree of a shape; `None` if parameters would give it another meaning.
+    pub(super) fn tree_of(&self, shape: &StatementShape) -> Option<Cow<'_, Ast>> {
+        match &shape.literals {
+            Some(literals) => {
+                literals.parameterize(self.ast, self.whole.key.parameters.len()).map(Cow::Owned)
+            }
+            None => Some(Cow::Borrowed(self.ast)),
+        }
+    }
+}
+
+struct ShapeCompiler<'a> {
+    shapes: &'a StatementShapes<'a>,
+    shape: &'a StatementShape,
+    /// True if the shape leaves out literals on which the columns of the result may depend.
+    has_all_values: bool,
+}
+
+impl ShapeCompiler<'_> {
+    /// Creates the entry of the shape. Returns true if it is compiled.
+    async fn keep(&self, frame: &Frame, kind: StatementKind<'_>) -> bool {
+        let frame = &frame.for_cache();
+        let compiled = match (self.shapes.tree_of(self.shape).as_deref(), kind) {
+            (None, _) => Ok(None),
+            (Some(ast), StatementKind::Query(values)) => {
+                self.compile_query(frame, ast, values).await
+            }
+            (Some(ast), StatementKind::Call) => self.compile_call(frame, ast).await,
+            (Some(ast), StatementKind::Change(parts)) => {
+                self.compile_change(frame, ast, parts).await
+            }
+        };
+        let compiled = match compiled {
+            // An invalid literal or a lack of resources says nothing about the shape.
+            Err(error) if error.state.0.starts_with("22") || error.state.0.starts_with('5') => {
+                return false;
+            }
+            compiled => compiled.ok().flatten(),
+        };
+        let mut entry = CachedStatement::new(&frame.snapshot.image.catalog, StatementForm::Planned);
+        entry.functions = frame.take_slots();
+        // The functions of a constraint run with the rights of another role than its statement.
+        let may_call = entry.functions.is_empty() || self.shape.key.kind != TextKind::Constraint;
+        if let Some(compiled) =
+            compiled.filter(|_| may_call && frame.catalog_use() < CatalogUse::Content)
+        {
+            (entry.form, entry.parameters) = compiled;
+            entry.definitions.take_if(|_| {
+                matches!(kind, StatementKind::Query(_)) && frame.catalog_use() == CatalogUse::None
+            });
+        }
+        let is_compiled = entry.is_compiled();
+        self.shapes.cache.entries.insert(self.shape.key.clone(), Arc::new(entry));
+        is_compiled
+    }
+
+    async fn compile_query(
+        &self,
+        frame: &Frame,
+        ast: &Ast,
+        values: &[ScalarValue],
+    ) -> CompiledShape {
+        let bound = bind_timeless(frame, ast, self.shape.key.parameters.clone()).await?;
+        let Some(mut bound) = bound.filter(|bound| {
+            frame.catalog_use() < CatalogUse::Content
+                && !self.needs_literals(&bound.parameters, bound)
+                && (self.shape.literals.is_none() || !may_use_caggs(frame, bound))
+        }) else {
+            return Ok(None);
+        };
+        let parameters = bound.parameters.clone();
+        let literals = self.shapes.read_literals(self.shape, &parameters);
+        let literals = literals.ok_or_else(|| Error::of("22P02", "a literal is invalid"))?;
+        let example = lowering_environment(frame, &[values, &literals].concat());
+        let owned = frame.clone();
+        let compiling = async move {
+            // A query that a continuous aggregate answers is not reusable.
+            use_caggs(&owned, &mut bound, &example.parameters).await?;
+            Ok(ReusableQuery::new(&bound, &example, &owned.ctx))
+        };
+        let Some(query) = on_query_threads(&frame.ctx, Box::pin(compiling)).await? else {
+            return Ok(None);
+        };
+        if self.has_all_values {
+            let declared = &self.shapes.whole.key.parameters;
+            if describe_query(&frame.for_cache(), self.shapes.ast, declared).await?.columns()
+                != *query.columns()
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some((StatementForm::Query(Box::new(query)), parameters)))
+    }
+
+    async fn compile_call(&self, frame: &Frame, ast: &Ast) -> CompiledShape {
+        let bound = bind_timeless_call(frame, ast, self.shape.key.parameters.clone()).await?;
+        let Some((instance, inputs)) =
+            bound.filter(|(_, own)| !self.needs_literals(&own.parameters, own))
+        else {
+            return Ok(None);
+        };
+        let code = Arc::new(RoutineCode::of_instance(
+            frame,
+            frame.bound_routine(&instance.routine),
+            &instance,
+        )?);
+        if inputs.output.is_empty() {
+            return Ok(Some((StatementForm::Call(code, None), inputs.parameters)));
+        }
+        let owned = frame.clone();
+        let compiling = async move {
+            let program =
+                RowProgram::new(&inputs, &inputs.parameters, owned.text_style(), &owned.ctx);
+            Ok(program
+                .map(|own| (StatementForm::Call(code, Some(Box::new(own))), inputs.parameters)))
+        };
+        on_query_threads(&frame.ctx, Box::pin(compiling)).await
+    }
+
+    async fn compile_change(&self, frame: &Frame, ast: &Ast, parts: PartCompiler) -> CompiledShape {
+        let Some(mut change) =
+            compile_change(frame, ast, &self.shape.key.parameters, parts).await?
+        else {
+            return Ok(None);
+        };
+        let parameters = change.bound.parameters.clone();
+        // A plan gains by literals, and rows of literals need none.
+        let needs_programs = self.has_all_values || is_literal_insert(ast);
+        if change
+            .bound
+            .parts_mut()
+            .flat_map(|part| part.queries_mut())
+            .any(|own| self.needs_literals(&parameters, own))
+            || (needs_programs && change.programs.iter().any(|part| part.source.is_none()))
+        {
+            return Ok(None);
+        }
+        if self.has_all_values
+            && describe_result(frame, &change.bound).await? != self.columns_of_change(frame).await?
+        {
+            return Ok(None);
+        }
+        Ok(Some((StatementForm::Change(Mutex::new(vec![change])), parameters)))
+    }
+
+    /// Returns the columns that a change has with its literals.
+    async fn columns_of_change(&self, frame: &Frame) -> Result<Option<SchemaRef>, Error> {
+        let frame = &frame.for_cache();
+        let bound =
+            bind_change(frame, self.shapes.ast, self.shapes.whole.key.parameters.clone()).await?;
+        describe_result(frame, &bound).await
+    }
+
+    /// Returns true if a literal may name an object, or be read with the fields of an `interval hour` that it is assigned to.
+    fn needs_literals(&self, parameters: &[PgType], query: &BoundQuery) -> bool {
+        let element = |own: PgType| catalog().element_of(own).unwrap_or(own);
+        let is_interval = |own: PgType| element(own).oid == PgType::INTERVAL.oid;
+        let mut has_fields =
+            |part: &Scalar| is_interval(part.pg_type) && part.pg_type.modifier >= 0;
+        parameters.iter().skip(self.shapes.whole.key.parameters.len()).any(|own| {
+            catalog().arrow_type(element(*own)) == DataType::UInt32
+                || (is_interval(*own) && query.relation.any(&mut has_fields))
+        })
+    }
+}
+
+/// Returns true if the literals of a query may decide whether a continuous aggregate answers it.
+fn may_use_caggs(frame: &Frame, query: &BoundQuery) -> bool {
+    let mut aggregated = BTreeSet::new();
+    if frame.facts.settings.on(USE_CAGGS) {
+        add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut aggregated);
+    }
+    !aggregated.is_empty()
+}
