@@ -124,17 +124,20 @@ def are_equal(one: Rows, other: Rows) -> bool:
 def measure(queries: list[EverydayQuery], hypertide: RunningServer, postgres: RunningServer | None, database: duckdb.DuckDBPyConnection) -> None:
     print(page.format_table(["ms", "Hypertide", "PostgreSQL", "DuckDB", "Times DuckDB"], []), end="")
     ratios = []
+    differences = []
     for query in queries:
         own, rows = time_on_server(hypertide, query.sql)
         of_postgres, expected = time_on_server(postgres, query.sql) if postgres else (None, rows)
         if not are_equal(rows, expected):
-            sys.exit(f"{query.name}: Hypertide returned {rows[:3]} and PostgreSQL {expected[:3]}, of {len(rows)} and {len(expected)} rows")
+            differences.append(f"{query.name}: Hypertide returned {rows[:3]} and PostgreSQL {expected[:3]}, of {len(rows)} and {len(expected)} rows")
         of_duckdb = best_time(partial(lambda sql: database.sql(sql).to_arrow_table(), query.duckdb or query.sql))
         ratios.append((own + ALLOWANCE) / (of_duckdb + ALLOWANCE))
         times = ("" if seconds is None else page.format_number(seconds * 1000) for seconds in (own, of_postgres, of_duckdb))
         name = query.name.replace("|", "\\|")
         print(f"| {name} | {' | '.join(times)} | {ratios[-1]:.2f} |", flush=True)
     print(f"\ngeometric mean: {statistics.geometric_mean(ratios):.2f} times DuckDB's time\n")
+    if differences:
+        sys.exit("\n".join(differences))
 
 
 def main() -> None:

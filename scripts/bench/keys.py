@@ -88,7 +88,6 @@ LOADS = [
     KeyLoad("a row by key, with `current_user` and a changing comment", "SELECT name, current_user FROM customers WHERE id = :k /* request :k */"),
     KeyLoad("INSERT with `nextval` and a subquery", "INSERT INTO notes VALUES (nextval('numbers'), :k, (SELECT name FROM customers WHERE id = :k))"),
     KeyLoad("DELETE by key with a cascade", "DELETE FROM items WHERE id = :k"),
-    KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET note = 'new' WHERE id = :k AND customer > 0;\nCOMMIT"),
     KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
 ]
 # The goals of other spellings of loads on hypertables, by their names in `loads.py`.

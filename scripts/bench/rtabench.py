@@ -80,11 +80,17 @@ def load_server(server: RunningServer, checkout: Path, directory: Path) -> None:
     server.execute(*INDEXES, *(COMPRESSION if server.is_hypertide else []), "VACUUM ANALYZE")
 
 
+def read_query(file: Path) -> str:
+    """Reads a query. The generated rows give query 30 ties at its LIMIT, which its first column breaks."""
+    text = file.read_text()
+    return text.replace("LIMIT", ", 1 LIMIT") if file.name.startswith("0030") else text
+
+
 def read_queries(checkout: Path) -> list[EverydayQuery]:
     """Returns the queries on raw rows, each with DuckDB's spelling of the same number."""
-    of_duckdb = {file.name[:4]: file.read_text() for file in checkout.glob("duckdb/queries/0*.sql")}
+    of_duckdb = {file.name[:4]: read_query(file) for file in checkout.glob("duckdb/queries/0*.sql")}
     files = sorted(checkout.glob("postgres/queries/0*.sql"))
-    return [EverydayQuery(file.stem[2:].replace("_", " "), file.read_text(), of_duckdb[file.name[:4]]) for file in files]
+    return [EverydayQuery(file.stem[2:].replace("_", " "), read_query(file), of_duckdb[file.name[:4]]) for file in files]
 
 
 def main() -> None:
