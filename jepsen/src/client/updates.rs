@@ -79,12 +79,11 @@ impl Client {
                 "UPDATE counters SET value = value + 1 \
                  WHERE key = (SELECT key FROM counter_names WHERE name = md5('{counter}'))"
             );
-            let increment = match counter % 6 {
-                0 => by_name,
+            let increment = match counter % 9 {
+                0 | 3 | 6 => by_name,
                 1 => upsert,
-                2 => format!("{sql} AND value >= 0"),
-                3 => format!("{upsert} WHERE counters.value >= 0"),
-                4 => sql.replace("SET", "SET key = key,"),
+                4 | 7 => format!("{upsert} WHERE counters.value >= 0"),
+                5 | 8 => sql.replace("SET", "SET key = key,"),
                 _ => sql,
             };
             return self.block(&[&increment], held).await;
