@@ -192,3 +192,40 @@ fn literals_that_give_a_statement_its_meaning_stay_in_its_shape() {
         }
     }
 }
+
+#[test]
+fn words_of_the_clock_share_a_shape_and_are_read_in_each_execution() {
+    let mut twins = TwinSessions::start();
+    // A new chunk drops the cached entry, so today's chunk comes first.
+    twins.change("INSERT INTO m VALUES (now(), 'h1', 1)");
+    for word in ["yesterday 12:00", "now"] {
+        twins.both("DEALLOCATE ALL");
+        twins.both(&format!(
+            "PREPARE q (int) AS SELECT count(*) FROM m WHERE v < $1 AND time < '{word}'"
+        ));
+        assert!(twins.repeat("EXECUTE q (0)").contains("\n0\n"));
+    }
+    for count in 1..4 {
+        assert!(twins.is_cached("q"));
+        twins.change("INSERT INTO m VALUES (now(), 'h1', -1)");
+        assert!(twins.both("EXECUTE q (0)").contains(&format!("\n{count}\n")));
+    }
+}
+
+#[test]
+fn literals_of_do_update_and_returning_are_values_and_those_of_the_target_are_not() {
+    let mut twins = TwinSessions::with_own(&[
+        "CREATE TABLE t (a int, b int)",
+        "CREATE UNIQUE INDEX ON t (a) WHERE a > 0",
+    ]);
+    let upsert = |bound, n| {
+        format!(
+            "INSERT INTO t SELECT 1, 1 ON CONFLICT (a) WHERE a > {bound} DO UPDATE SET b = {n} RETURNING b * {n} AS c"
+        )
+    };
+    for n in 1..5 {
+        assert_eq!(twins.both(&upsert("0", n)), format!("c\n{}\nINSERT 0 1\n", n * n));
+    }
+    assert!(twins.has_programs(&upsert("0", 9)));
+    assert!(!twins.has_programs(&upsert("1", 9)));
+}
