@@ -21,6 +21,8 @@ use hypertide_proto::predicate::{Test, Value, Zone};
 
 /// Least number of equal values in sequence for which one search of a list is faster than one for each.
 const RUN_ROWS_MIN: usize = 4;
+/// Number of bytes that are cleared in much less time than one search takes.
+const TABLE_BYTES_PER_ROW: u128 = 16;
 
 /// Returns the rows of an array that pass a test, as a mask without nulls.
 #[must_use]
@@ -161,7 +163,7 @@ where
             passed.append_n(run, asked.binary_search(&(*first).into()).is_ok());
             rest = rest.split_at(run).1;
         }
-        passed.append_buffer(&mask_of(rest, |value| asked.binary_search(&value.into()).is_ok()));
+        passed.append_buffer(&among(rest, &asked));
         return Some(passed.finish());
     };
     // Clamps the bounds to the range of the column's type; the result may be empty.
@@ -174,6 +176,24 @@ where
         Some((min, max)) if min.into() == least => Some(mask_of(values, |value| value <= max)),
         Some((min, max)) if max.into() == greatest => Some(mask_of(values, |value| value >= min)),
         Some((min, max)) => Some(mask_of(values, |value| (value >= min) & (value <= max))),
+    }
+}
+
+/// Returns the values that a sorted list has. For a narrow list, a table of its range takes the place of searches.
+#[expect(clippy::indexing_slicing, reason = "the table has the range of the list")]
+fn among<T: Copy + Into<i128>>(values: &[T], list: &[i128]) -> BooleanBuffer {
+    match *list {
+        [least, .., greatest]
+            if greatest.abs_diff(least) < values.len() as u128 * TABLE_BYTES_PER_ROW =>
+        {
+            let beyond = greatest.abs_diff(least) + 1;
+            let place =
+                |value: i128| value.wrapping_sub(least).cast_unsigned().min(beyond) as usize;
+            let mut is_listed = vec![false; beyond as usize + 1];
+            list.iter().for_each(|value| is_listed[place(*value)] = true);
+            mask_of(values, |value| is_listed[place(value.into())])
+        }
+        _ => mask_of(values, |value| list.binary_search(&value.into()).is_ok()),
     }
 }
 

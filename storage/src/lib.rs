@@ -45,8 +45,9 @@ pub use hypertide_proto::schema::OLDER_ROWS_KEY;
 pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};
 pub use scan::{
-    Answer, Asked, ColumnAnswer, IndexLookup, Latest, LatestBy, OwnParts, RowsSince, SampleShares,
-    Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, TextFilter, Top,
+    Answer, Asked, ColumnAnswer, IndexLookup, Latest, LatestBy, OwnParts, RowTest, RowsSince,
+    SampleShares, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, TextFilter, Top,
+    with_wanted_members,
 };
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,

@@ -53,9 +53,9 @@ use self::{
     top::{BestRows, Ranked},
 };
 pub use self::{
-    blocks::{ScanShortcuts, TextFilter},
+    blocks::{ScanShortcuts, TextFilter, with_wanted_members},
     indexed::IndexLookup,
-    latest::{Latest, LatestBy, Seen},
+    latest::{Latest, LatestBy, RowTest, Seen},
     listed::{Answer, Asked, ColumnAnswer},
     sample::SampleShares,
     since::RowsSince,
@@ -193,6 +193,8 @@ pub struct Scan {
     narrowed: Vec<Term>,
     /// Selects the useful rows in a scan for the last rows of each key.
     finder: Option<Finder>,
+    /// Excludes rows before the finder sees them.
+    row_test: Option<Box<RowTest>>,
     /// Selects the useful rows in a top-k scan.
     best: Option<BestRows>,
     sampler: Option<RowSampler>,
@@ -229,6 +231,7 @@ impl Scan {
             left: u64::MAX,
             narrowed: Vec::new(),
             finder: None,
+            row_test: None,
             best: None,
             sampler: None,
             lookups: Arc::default(),

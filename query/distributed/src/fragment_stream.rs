@@ -22,6 +22,7 @@ use datafusion::{
     execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{
         ExecutionPlan,
+        aggregates::{AggregateExec, AggregateMode},
         coalesce_partitions::CoalescePartitionsExec,
         filter::FilterExec,
         joins::HashJoinExec,
@@ -74,24 +75,45 @@ fn given_by(plan: &Arc<dyn ExecutionPlan>) -> Gives {
         return Gives::Made;
     }
     let children = plan.children();
-    if plan.is::<HashJoinExec>() && children.iter().all(|side| given_by(side) == Gives::Rows) {
+    if plan.is::<HashJoinExec>()
+        && children
+            .iter()
+            .all(|side| given_by(side) == Gives::Rows || lists_reference_keys(side, false))
+    {
         return Gives::Rows;
     }
     let [input] = children.as_slice() else { return Gives::Made };
     let sorts = plan.is::<SortExec>() || plan.is::<SortPreservingMergeExec>();
-    let passes = plan.is::<FilterExec>()
-        || plan.is::<ProjectionExec>()
-        || plan.is::<CoalescePartitionsExec>();
     match given_by(input) {
         Gives::Rows | Gives::Sorted if sorts => Gives::Sorted,
-        given if passes => given,
+        given if passes_rows(plan) => given,
         _ => Gives::Made,
     }
 }
 
 /// Returns true if a plan gives the same rows on every replica.
 pub(super) fn is_repeatable(plan: &Arc<dyn ExecutionPlan>) -> bool {
-    given_by(plan) != Gives::Made
+    given_by(plan) != Gives::Made || lists_reference_keys(plan, false)
+}
+
+/// Returns true for the distinct values of a reference table, as IN needs them. `is_distinct` is true below the operator that finds them.
+fn lists_reference_keys(plan: &Arc<dyn ExecutionPlan>, is_distinct: bool) -> bool {
+    if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
+        return is_distinct && scan.spec().time.is_none() && scan.spec().limit.is_none();
+    }
+    let ([input], None) = (&plan.children()[..], plan.fetch()) else { return false };
+    if let Some(groups) = plan.downcast_ref::<AggregateExec>() {
+        let is_complete = is_distinct || *groups.mode() != AggregateMode::Partial;
+        return is_complete
+            && groups.aggr_expr().is_empty()
+            && groups.limit_options().is_none()
+            && lists_reference_keys(input, true);
+    }
+    passes_rows(plan) && lists_reference_keys(input, is_distinct)
+}
+
+fn passes_rows(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<CoalescePartitionsExec>()
 }
 
 /// Part of a fragment that is requested separately, with its position among the fragments and pieces.

@@ -49,9 +49,9 @@ pub use remote_fragment::{RemoteFragmentExec, Spread};
 pub use run_aggregate::{RunAggregateExec, takes_first_row};
 pub use scan::{
     AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, JoinKeysExec, KeyFilter,
-    KeyMatch, NearestRows, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec, ScanTotals,
-    ScannedChunk, State, TextCondition, TextsExec, TopBuckets, bind, count_rows, fixes_value,
-    partition_scans, scanned_field,
+    KeyMatch, NearestRows, PageStart, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec,
+    ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets, bind, count_rows,
+    fixes_value, partition_scans, scanned_field,
 };
 pub use series_index::{SeriesIndex, as_integers, is_countable};
 pub use snapshot::Snapshot;

@@ -7,8 +7,11 @@ use std::{fmt, iter, ops::Range, sync::Arc};
 
 use datafusion::{
     arrow::{
-        array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, UInt64Array},
-        compute::{partition, take_arrays, take_record_batch},
+        array::{
+            Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions,
+            UInt64Array, new_empty_array,
+        },
+        compute::{FilterBuilder, partition, take_arrays, take_record_batch},
         datatypes::{DataType, Decimal64Type, Field, Int64Type, Schema},
     },
     common::tree_node::TreeNodeRecursion,
@@ -19,14 +22,17 @@ use datafusion::{
     },
     functions_aggregate::count::Count,
     logical_expr::{EmitTo, GroupsAccumulator},
-    physical_expr::{PhysicalExpr, aggregate::AggregateFunctionExpr},
+    physical_expr::{
+        PhysicalExpr, aggregate::AggregateFunctionExpr, expressions::Column, utils::collect_columns,
+    },
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
         aggregates::{
-            AggregateExec, AggregateMode, GroupClusteringMode,
+            AggregateExec, AggregateMode, GroupClusteringMode, PhysicalGroupBy, evaluate_group_by,
             group_values::{GroupValues, new_group_values},
             order::GroupClustering,
         },
+        empty::EmptyExec,
         execution_plan::ChildrenPropertiesMode,
         metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet, RecordOutput},
         stream::RecordBatchStreamAdapter,
@@ -39,6 +45,8 @@ use hypertide_sql::functions::{long_runs, short_operand};
 const RUN_ROWS_MIN: usize = 4;
 /// Number of groups from which they are passed on early, if most of them have a single row.
 const SPARSE_GROUPS: usize = 100_000;
+/// Greatest number of grouping sets. Rows are grouped by all keys, and each set gets a copy of these groups for the final step to merge.
+const GROUPING_SETS_MAX: usize = 8;
 
 /// Operator with the input and output of a partial [`AggregateExec`]. Like that, it may return a group more than once.
 #[derive(Debug)]
@@ -62,17 +70,23 @@ impl RunAggregateExec {
             && *aggregate.group_clustering_mode() == GroupClusteringMode::None
             && aggregate.limit_options().is_none()
             && !keys.is_empty()
-            && !keys.has_grouping_set()
+            && keys.groups().len() <= GROUPING_SETS_MAX
             && key_types.all(|field| is_flat(field.data_type()))
-            && aggregate.aggr_expr().iter().all(is_plain)
-            && iter::zip(aggregate.aggr_expr(), aggregate.filter_expr()).all(
-                |(function, filter)| {
-                    // A computed argument could fail for a row that the filter excludes.
-                    filter.is_none()
-                        || function.expressions().iter().all(|own| own.children().is_empty())
-                },
-            );
+            && aggregate.aggr_expr().iter().all(is_plain);
         fits.then(|| Self { aggregate: aggregate.clone(), metrics: ExecutionPlanMetricsSet::new() })
+    }
+
+    /// Returns the groups that grouping sets have even without rows.
+    fn empty_sets(&self, context: Arc<TaskContext>) -> Result<Option<SendableRecordBatchStream>> {
+        if !self.aggregate.group_expr().has_grouping_set() {
+            return Ok(None);
+        }
+        let nothing = Arc::new(EmptyExec::new(self.aggregate.input().schema()));
+        let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
+        Arc::new(self.aggregate.clone())
+            .replace_children(vec![nothing], options)?
+            .execute(0, context)
+            .map(Some)
     }
 
     /// Returns the aggregate that this operator replaces.
@@ -142,12 +156,14 @@ impl ExecutionPlan for RunAggregateExec {
                 .with_can_spill(true)
                 .register(context.memory_pool()),
             metrics: BaselineMetrics::new(&self.metrics, partition),
-            input: Some(self.aggregate.input().execute(partition, context)?),
+            input: Some(self.aggregate.input().execute(partition, Arc::clone(&context))?),
         };
         let states = stream::try_unfold(aggregation, |mut aggregation| async move {
             let states = aggregation.next_states().await;
             states.map(|states| states.map(|states| (states, aggregation)))
         });
+        let states = states.map_ok(|sets| stream::iter(sets).map(Result::Ok)).try_flatten();
+        let states = states.chain(stream::iter(self.empty_sets(context)?).flatten());
         let batches = states.map_ok(move |states: RecordBatch| {
             let rows = states.num_rows();
             let piece = move |start| Ok(states.slice(start, batch_rows.min(rows - start)));
@@ -167,8 +183,8 @@ struct Aggregation {
 }
 
 impl Aggregation {
-    /// Reads until the input ends, memory runs out, or grouping proves useless. Returns keys and states of the groups.
-    async fn next_states(&mut self) -> Result<Option<RecordBatch>> {
+    /// Reads until the input ends, memory runs out, or grouping proves useless. Returns keys and states of the groups, for each grouping set.
+    async fn next_states(&mut self) -> Result<Option<Vec<RecordBatch>>> {
         self.memory.free();
         let mut groups = Groups::new(&self.aggregate)?;
         while let Some(input) = &mut self.input {
@@ -186,8 +202,11 @@ impl Aggregation {
         if groups.keys.is_empty() {
             return Ok(None);
         }
-        let states = RecordBatch::try_new(self.aggregate.schema(), groups.into_columns()?)?;
-        Ok(Some(states.record_output(&self.metrics)))
+        let sets = groups.into_sets(self.aggregate.group_expr())?.into_iter();
+        let sets = sets.map(|columns| {
+            Ok(RecordBatch::try_new(self.aggregate.schema(), columns)?.record_output(&self.metrics))
+        });
+        sets.collect::<Result<_>>().map(Some)
     }
 }
 
@@ -202,7 +221,8 @@ struct Groups {
 
 impl Groups {
     fn new(aggregate: &AggregateExec) -> Result<Self> {
-        let key_schema = aggregate.group_expr().group_schema(&aggregate.input().schema())?;
+        let key_schema = PhysicalGroupBy::new_single(aggregate.group_expr().expr().to_vec())
+            .group_schema(&aggregate.input().schema())?;
         let states = aggregate.aggr_expr().iter().map(|one| one.create_groups_accumulator());
         Ok(Self {
             keys: new_group_values(key_schema, &GroupClustering::None)?,
@@ -244,11 +264,26 @@ impl Groups {
                 )?;
                 continue;
             }
-            let arguments = evaluate(&function.expressions(), batch)?;
             let filter = filter
                 .as_ref()
                 .map(|own| own.as_boolean())
                 .filter(|own| own.true_count() < own.len());
+            // A computed argument could fail for a row that the filter excludes.
+            if let Some(filter) = filter
+                .filter(|_| function.expressions().iter().any(|own| !own.children().is_empty()))
+            {
+                let passed =
+                    iter::zip(&of_rows, filter).filter(|(_, passes)| *passes == Some(true));
+                let groups: Vec<_> = passed.map(|(group, _)| *group).collect();
+                states.update_batch(
+                    &evaluate_passing(&function.expressions(), batch, filter)?,
+                    &groups,
+                    None,
+                    count,
+                )?;
+                continue;
+            }
+            let arguments = evaluate(&function.expressions(), batch)?;
             let counts_every_row = function.fun().inner().is::<Count>()
                 && filter.is_none()
                 && arguments.iter().all(|argument| argument.logical_null_count() == 0);
@@ -299,12 +334,24 @@ impl Groups {
         self.keys.size() + self.states.iter().map(|states| states.size()).sum::<usize>()
     }
 
-    fn into_columns(mut self) -> Result<Vec<ArrayRef>> {
-        let mut columns = self.keys.emit(EmitTo::All)?;
+    fn into_sets(mut self, by: &PhysicalGroupBy) -> Result<Vec<Vec<ArrayRef>>> {
+        let keys = RecordBatch::try_from_iter(
+            self.keys.emit(EmitTo::All)?.into_iter().map(|own| ("", own)),
+        )?;
+        let columns =
+            (0..keys.num_columns()).map(|at| (Arc::new(Column::new("", at)) as _, String::new()));
+        let by = PhysicalGroupBy::new(
+            columns.collect(),
+            by.null_expr().to_vec(),
+            by.groups().to_vec(),
+            by.has_grouping_set(),
+        );
+        let mut sets = evaluate_group_by(&by, &keys)?;
         for states in &mut self.states {
-            columns.extend(states.state(EmitTo::All)?);
+            let states = states.state(EmitTo::All)?;
+            sets.iter_mut().for_each(|columns| columns.extend_from_slice(&states));
         }
-        Ok(columns)
+        Ok(sets)
     }
 }
 
@@ -359,6 +406,35 @@ fn find_runs(keys: &[ArrayRef], runs_max: usize) -> Result<Option<Vec<Range<usiz
     Ok((runs.len() <= runs_max).then(|| runs.ranges()))
 }
 
+/// Computes expressions for the rows that pass a filter, and copies only the columns that they read.
+fn evaluate_passing(
+    exprs: &[Arc<dyn PhysicalExpr>],
+    batch: &RecordBatch,
+    filter: &BooleanArray,
+) -> Result<Vec<ArrayRef>> {
+    let filter = FilterBuilder::new(filter).optimize().build();
+    if filter.count() == 0 {
+        return exprs
+            .iter()
+            .map(|own| Ok(new_empty_array(&own.data_type(batch.schema_ref())?)))
+            .collect();
+    }
+    let read: Vec<_> = exprs.iter().flat_map(collect_columns).map(|own| own.index()).collect();
+    let columns = batch.columns().iter().enumerate().map(|(at, own)| match read.contains(&at) {
+        true => filter.filter(own),
+        false => Ok(own.slice(0, filter.count())),
+    });
+    let options = RecordBatchOptions::new().with_row_count(Some(filter.count()));
+    evaluate(
+        exprs,
+        &RecordBatch::try_new_with_options(
+            batch.schema(),
+            columns.collect::<Result<_, _>>()?,
+            &options,
+        )?,
+    )
+}
+
 /// Computes expressions for each row of a batch.
 pub(super) fn evaluate(
     exprs: &[Arc<dyn PhysicalExpr>],
@@ -376,7 +452,7 @@ mod tests {
         execution::runtime_env::RuntimeEnvBuilder,
         functions_aggregate::{count::count_udaf, min_max::max_udaf},
         physical_expr::{aggregate::AggregateExprBuilder, expressions::col},
-        physical_plan::{aggregates::PhysicalGroupBy, collect},
+        physical_plan::collect,
     };
 
     use super::*;

@@ -28,7 +28,9 @@ pub use dictionary_groups::TextsExec;
 pub use key_filter::{JoinKeysExec, KeyFilter, KeyMatch};
 pub use scan_index::{ExpressionLookup, ScanIndex};
 pub use scan_reader::{Binding, ScanTotals};
-pub use scan_spec::{CHUNK_COLUMN, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field};
+pub use scan_spec::{
+    CHUNK_COLUMN, PageStart, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field,
+};
 pub use series_ranges::NearestRows;
 pub use text_condition::TextCondition;
 pub use zone_map_aggregate::{AnswerExec, State};

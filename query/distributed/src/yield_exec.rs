@@ -150,6 +150,10 @@ impl Stream for Yielding {
             None => match self.input.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok(batch))) => batch,
                 Poll::Pending => {
+                    // With an input that pauses after each batch, no run may ever last long enough.
+                    if self.cuts && self.run.pieces > PIECES.1 {
+                        self.adapt();
+                    }
                     self.run = Run::begin();
                     return Poll::Pending;
                 }
@@ -168,5 +172,23 @@ impl Stream for Yielding {
 impl RecordBatchStream for Yielding {
     fn schema(&self) -> SchemaRef {
         self.input.schema()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::{arrow::datatypes::Schema, physical_plan::stream::RecordBatchStreamAdapter};
+    use futures::{FutureExt as _, stream};
+
+    use super::*;
+
+    #[test]
+    fn pieces_grow_although_the_input_pauses() {
+        let input =
+            Box::pin(RecordBatchStreamAdapter::new(Arc::new(Schema::empty()), stream::pending()));
+        let run = Run { pieces: PIECES.1 + 1, ..Run::begin() };
+        let mut pieces = Yielding { input, rest: None, cuts: true, rows: FIRST_ROWS, run };
+        assert!(pieces.next().now_or_never().is_none());
+        assert_eq!(pieces.rows, 4 * FIRST_ROWS);
     }
 }

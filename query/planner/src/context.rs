@@ -54,8 +54,8 @@ use super::{
     gap_fill::GapFillPlanner,
     plan_cache::PlanCache,
     rules::{
-        JoinSpilling, PhysicalRule, all_rules, compute_moving_sums, own_rules, prepare_expressions,
-        search_ranges, spill_joins,
+        JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, search_ranges,
+        speed_up_windows, spill_joins,
     },
 };
 
@@ -178,7 +178,7 @@ impl QueryContext {
         if self.setup.join_spilling == JoinSpilling::WhenFull
             && self.config().options().optimizer.join_reordering
         {
-            plan = compute_moving_sums(search_ranges(&plan)?)?;
+            plan = speed_up_windows(search_ranges(&plan)?)?;
         }
         spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }

@@ -15,9 +15,9 @@ mod guarded_projections;
 mod join_keys;
 mod join_order;
 mod join_parts;
+mod json_members;
 mod lazy_coalesce;
 mod merge_by_time;
-mod moving_sums;
 mod nan_comparison;
 mod partial_merge;
 mod prepare_expressions;
@@ -29,6 +29,7 @@ mod single_rows;
 mod source_order;
 mod spilling_join;
 mod stored_numerics;
+mod windows;
 mod yield_in_joins;
 
 use std::sync::Arc;
@@ -50,13 +51,13 @@ pub(crate) use group_by_runs::{group_by_runs, inline_numeric_keys};
 use hypertide_sql::interrupt::check_interrupt;
 pub(crate) use join_keys::filter_by_join_keys;
 pub use join_parts::JoinParts;
-pub(crate) use moving_sums::compute_moving_sums;
+pub(crate) use json_members::read_used_members;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{
     aggregate::aggregate_in_one_step,
     expression_lookups::{look_up_expressions, lookup_of},
-    scan_hints::gives_order,
+    scan_order::gives_order,
     text_filters::filter_texts_in_scans,
 };
 pub(crate) use row_estimator::scan_estimate::estimate_scan;
@@ -66,6 +67,7 @@ pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;
 pub(crate) use spilling_join::{JoinSpilling, search_ranges, spill_joins};
 pub(crate) use stored_numerics::keep_stored_numerics;
+pub(crate) use windows::speed_up_windows;
 pub(crate) use yield_in_joins::yield_in_joins;
 
 /// A rule of the physical optimizer.

@@ -10,6 +10,7 @@
 //! level.
 
 mod decoder;
+mod nested_block;
 
 use std::borrow::Cow;
 
@@ -21,11 +22,15 @@ use arrow::{
     },
 };
 
-pub(crate) use self::decoder::{StoredTexts, decode, decode_selected, decode_texts};
+pub(crate) use self::{
+    decoder::{StoredTexts, decode, decode_members, decode_selected, decode_texts},
+    nested_block::{NestedBlock, put_block},
+};
 use super::{
     CodecError,
     floats::{self, Real, Scaled},
     ints::{self, Layout, Plan},
+    parsed::{decimals::DecimalForm, objects, uuids},
     squeeze::{self, Effort},
     strings::{Dictionary, Strings},
 };
@@ -48,8 +53,14 @@ const BOOLEANS: u8 = 6;
 const WIDE_INTEGERS: u8 = 7;
 /// Floats compressed by pco.
 const COLD_FLOATS: u8 = 8;
+/// Texts and byte strings that spell decimal numbers.
+const DECIMAL_STRINGS: u8 = 9;
+/// Texts that are UUIDs.
+const UUID_TEXTS: u8 = 10;
+/// Texts that are JSON objects.
+const OBJECT_TEXTS: u8 = 11;
 /// The greatest encoding number that this version knows.
-const ENCODING_MAX: u8 = COLD_FLOATS;
+const ENCODING_MAX: u8 = OBJECT_TEXTS;
 
 /// Maximum size of all strings in a block, in bytes. Any single value that a client can send fits.
 pub(crate) const VALUE_BYTES_MAX: usize = 256 << 20;
@@ -65,6 +76,8 @@ const COLD_SHARE_PERCENT_MAX: usize = 80;
 const COLD_FLOATS_SHARE_PERCENT_MAX: usize = 97;
 /// If the best encoding so far takes less than one byte for this many rows, no others are tried.
 const ROWS_PER_BYTE_ENOUGH: usize = 16;
+/// Least number of rows for which the blocks within a parsed one are worth their headers.
+const PARSED_ROWS_MIN: usize = 64;
 
 const _: () = assert!(VALUE_BYTES_MAX < i32::MAX as usize);
 
@@ -117,6 +130,8 @@ struct Offer {
 struct Choice {
     rows: usize,
     effort: Effort,
+    /// Number of levels of parsed blocks that may be used.
+    levels: u8,
     /// Validity bitmap at the start of every body.
     validity: Vec<u8>,
     best: Option<Offer>,
@@ -240,21 +255,45 @@ impl Choice {
         }
     }
 
-    fn offer_strings(&mut self, values: &Strings<'_>) {
+    fn offer_strings(&mut self, values: &Strings<'_>, are_texts: bool) {
         let dictionary = Dictionary::new(values);
         if let Some(dictionary) = &dictionary {
             self.offer_squeezed(DICTIONARY_STRINGS, |out| dictionary.put(out));
         }
-        if !dictionary.is_some_and(|dictionary| dictionary.is_small()) {
+        if dictionary.is_some_and(|dictionary| dictionary.is_small()) {
+            return;
+        }
+        if self.offer_parsed(values, are_texts).is_none() || self.cold() {
             self.offer_squeezed(PLAIN_STRINGS, |out| values.put_plain(out));
         }
+    }
+
+    /// Tries the parsed encoding that fits the first string; `None` if it does not take the block.
+    fn offer_parsed(&mut self, values: &Strings<'_>, are_texts: bool) -> Option<()> {
+        let levels = self.levels.checked_sub(1).filter(|_| self.rows >= PARSED_ROWS_MIN)?;
+        let mut stored = self.validity.clone();
+        let out = &mut stored;
+        let encoding = match values.iter().flatten().next()? {
+            _ if !are_texts => {
+                DecimalForm::Binary.put(values, self.effort, out).and(Some(DECIMAL_STRINGS))
+            }
+            [b'{', ..] => objects::put(values, self.effort, levels, out).and(Some(OBJECT_TEXTS)),
+            first if first.len() == uuid::fmt::Hyphenated::LENGTH => {
+                uuids::put(values, out).and(Some(UUID_TEXTS))
+            }
+            _ => DecimalForm::Text.put(values, self.effort, out).and(Some(DECIMAL_STRINGS)),
+        }?;
+        (stored.len() as u64 <= values.value_bytes()).then(|| {
+            self.take(Offer { encoding, squeezed_from: None, stored }, SLOWER_SHARE_PERCENT_MAX)
+        })
     }
 }
 
 impl Offer {
     /// Compresses the candidate with zstd if that saves enough.
     fn squeeze(self, effort: Effort) -> Self {
-        if self.squeezed_from.is_some() {
+        // A reader of one member would have to decompress all.
+        if self.squeezed_from.is_some() || self.encoding == OBJECT_TEXTS {
             return self;
         }
         match squeeze::squeeze(effort, &self.stored) {
@@ -266,8 +305,12 @@ impl Offer {
     }
 }
 
-/// Encodes a block. Returns its shape and the bytes to store.
-pub(crate) fn encode(array: &dyn Array, effort: Effort) -> Result<(Shape, Vec<u8>), CodecError> {
+/// Encodes a block, with up to so many levels of [parsed](super::parsed) ones. Returns its shape and the bytes to store.
+pub(crate) fn encode(
+    array: &dyn Array,
+    effort: Effort,
+    levels: u8,
+) -> Result<(Shape, Vec<u8>), CodecError> {
     let rows = u32::try_from(array.len()).map_err(|_| TOO_LARGE)?;
     let nulls = array.null_count() as u32;
     if nulls == rows {
@@ -276,7 +319,7 @@ pub(crate) fn encode(array: &dyn Array, effort: Effort) -> Result<(Shape, Vec<u8
     let present = array.nulls().filter(|_| nulls > 0);
     let validity = present.map(|nulls| nulls.inner().sliced().as_slice().to_vec());
     let validity = validity.unwrap_or_default();
-    let mut choice = Choice { rows: array.len(), effort, validity, best: None };
+    let mut choice = Choice { rows: array.len(), effort, levels, validity, best: None };
     let value_bytes = offer_all(&mut choice, array)?;
     let value_bytes = u32::try_from(value_bytes).map_err(|_| TOO_LARGE)?;
     let best = choice.best.ok_or(OTHER_TYPE)?.squeeze(effort);
@@ -336,7 +379,7 @@ fn offer_bytes<T: ByteArrayType<Offset = i32>>(
     if value_bytes > VALUE_BYTES_MAX as u64 {
         return Err(TOO_LARGE);
     }
-    choice.offer_strings(&values);
+    choice.offer_strings(&values, T::DATA_TYPE == DataType::Utf8);
     Ok(value_bytes)
 }
 
@@ -363,6 +406,10 @@ fn integers<T: ArrowPrimitiveType<Native: Into<i64>>>(array: &dyn Array) -> Vec<
 }
 
 impl Shape {
+    const fn is_parsed(&self) -> bool {
+        matches!(self.encoding, DECIMAL_STRINGS | UUID_TEXTS | OBJECT_TEXTS)
+    }
+
     /// Checks that the sizes that a block claims are possible for its number of rows.
     pub(crate) fn check(&self) -> Result<(), CodecError> {
         if self.encoding > ENCODING_MAX {

@@ -6,6 +6,7 @@
 //!   pco. The other encodings build on it.
 //! - [`floats`]: scaled integers for decimal values, else the bits, or compressed by pco.
 //! - [`strings`]: plain or with a dictionary.
+//! - [`parsed`]: decimals, UUIDs and JSON objects in strings.
 //! - [`cold`]: pco, for data that rarely changes.
 //! - [`mod@squeeze`]: zstd with bounded output.
 //!
@@ -23,14 +24,17 @@ mod column;
 mod error;
 mod floats;
 mod ints;
+mod parsed;
 mod row_mask;
 mod squeeze;
 mod strings;
 
 pub(crate) use bytes::{Reader, put_sized, put_varint, put_varint_signed};
 pub(crate) use column::{
-    Shape, StoredTexts, VALUE_BYTES_MAX, decode, decode_selected, decode_texts, encode, supports,
+    NestedBlock, Shape, StoredTexts, VALUE_BYTES_MAX, decode, decode_members, decode_selected,
+    decode_texts, encode, put_block, supports,
 };
 pub(crate) use error::CodecError;
+pub(crate) use parsed::PARSED_LEVELS;
 pub use squeeze::Effort;
 pub(crate) use squeeze::{compress, compress_quickly, decompress, squeeze};

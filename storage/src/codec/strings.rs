@@ -7,10 +7,15 @@
 //!
 //! If rows are sorted by a text column, equal ids form runs, and each run stores its id only once.
 
+use std::ops::Range;
+
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{CodecError, bytes::Reader, ints};
+
+/// Length up to which [`append_short`] is fast.
+pub(super) const PADDING_BYTES: usize = 16;
 
 /// The strings of an array. Null rows count as empty.
 #[derive(Clone, Copy, Debug)]
@@ -175,9 +180,14 @@ impl<'a> DictionaryEntries<'a> {
     }
 
     fn get(&self, id: i64) -> Result<&'a [u8], CodecError> {
+        Ok(self.bytes.get(self.range(id)?).expect("the offsets lie within the bytes"))
+    }
+
+    #[inline]
+    fn range(&self, id: i64) -> Result<Range<usize>, CodecError> {
         let ends = usize::try_from(id).ok().and_then(|id| self.offsets.get(id..)?.first_chunk());
-        let string = ends.and_then(|&[start, end]| self.bytes.get(start as usize..end as usize));
-        string.ok_or(CodecError::Wrong("an id is not in the dictionary"))
+        let range = ends.map(|&[start, end]| start as usize..end as usize);
+        range.ok_or(CodecError::Wrong("an id is not in the dictionary"))
     }
 }
 
@@ -202,12 +212,31 @@ pub(crate) fn decode_dictionary(
         }
         return strings.finish();
     }
+    let padded = [entries.bytes, &[0; PADDING_BYTES]].concat();
     for (row, id) in ints::decode(reader, count)?.into_iter().enumerate() {
         let is_null = nulls.is_some_and(|nulls| nulls.is_null(row));
-        let string = if is_null { &[] } else { entries.get(id)? };
-        strings.append(string, 1, selected.value(row).into())?;
+        let string = if is_null { 0..0 } else { entries.range(id)? };
+        strings.left = strings.left.checked_sub(string.len()).ok_or(OTHER_SIZE)?;
+        if selected.value(row) {
+            append_short(&mut strings.bytes, &padded, string);
+            strings.ends.push(strings.bytes.len() as i32);
+        }
     }
     strings.finish()
+}
+
+/// Appends a part of `source`. For few bytes, copying too many and cutting the rest is faster than a copy of varying length.
+#[inline(always)]
+#[expect(clippy::indexing_slicing, reason = "callers pass a part of the source")]
+pub(super) fn append_short(out: &mut Vec<u8>, source: &[u8], part: Range<usize>) {
+    match source[part.start..].first_chunk::<PADDING_BYTES>() {
+        Some(bytes) if part.len() <= PADDING_BYTES => {
+            let end = out.len() + part.len();
+            out.extend_from_slice(bytes);
+            out.truncate(end);
+        }
+        _ => out.extend_from_slice(&source[part]),
+    }
 }
 
 /// Collects the selected strings of a block, and checks that all of its strings together have the size that the block claims.
@@ -224,7 +253,8 @@ impl StringWriter {
         let rows = selected.count_set_bits();
         let mut ends = Vec::with_capacity(rows + 1);
         ends.push(0);
-        let bytes = Vec::with_capacity(value_bytes.div_ceil(selected.len().max(1)) * rows);
+        let bytes =
+            Vec::with_capacity(value_bytes.div_ceil(selected.len().max(1)) * rows + PADDING_BYTES);
         Self { ends, bytes, left: value_bytes }
     }
 
@@ -257,19 +287,19 @@ impl StringWriter {
 }
 
 const NEGATIVE: CodecError = CodecError::Wrong("a length is negative");
-const OTHER_SIZE: CodecError = CodecError::Wrong("the strings do not have the expected total size");
+pub(super) const OTHER_SIZE: CodecError =
+    CodecError::Wrong("the strings do not have the expected total size");
 
 /// Returns the offsets of strings with these lengths, whose sum must be exactly `value_bytes`.
 fn offsets_of(lengths: &[i64], value_bytes: usize) -> Result<OffsetBuffer<i32>, CodecError> {
-    let mut ends = Vec::with_capacity(lengths.len() + 1);
-    ends.push(0);
-    let mut end = 0u64;
-    for length in lengths {
-        let length = u64::try_from(*length).map_err(|_| NEGATIVE)?;
-        end = end.checked_add(length).filter(|end| *end <= value_bytes as u64).ok_or(OTHER_SIZE)?;
-        ends.push(i32::try_from(end).map_err(|_| OTHER_SIZE)?);
-    }
-    if end != value_bytes as u64 {
+    let bits = lengths.iter().fold(0, |bits, length| bits | length);
+    u32::try_from(bits).map_err(|_| if bits < 0 { NEGATIVE } else { OTHER_SIZE })?;
+    let (mut ends, mut end) = (vec![0], 0);
+    ends.extend(lengths.iter().map(|length| {
+        end += length;
+        end as i32
+    }));
+    if end != value_bytes as i64 || end > i32::MAX.into() {
         return Err(OTHER_SIZE);
     }
     Ok(OffsetBuffer::new(ends.into()))

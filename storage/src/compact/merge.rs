@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     Error,
-    segment::{Effort, EncodeOptions, EncodedSegment, Segment, SegmentKey},
+    segment::{Effort, EncodedSegment, Segment, SegmentKey},
     store::{
         Inner,
         block_reader::BlockReader,
@@ -105,7 +105,7 @@ impl<'a> Merge<'a> {
         let sorted = sorted.map_err(|error| {
             Error::Invalid(format!("cannot merge segments of chunk {chunk}: {error}"))
         })?;
-        let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
+        let how = self.inner.encode_options(Effort::Fast, &spec.order_columns);
         let encoded = encode_run(chunk, self.name, sorted, how)?;
         assert!(encoded.len() <= 1, "the plan limits the rows to those of one segment");
         Ok(encoded)

@@ -20,7 +20,7 @@ use hypertide_proto::{
 use super::band::{Bands, Target};
 use crate::{
     CompressionSpec, Error,
-    segment::{Effort, EncodeOptions, EncodedSegment, Segment, SegmentKey},
+    segment::{Effort, EncodedSegment, Segment, SegmentKey},
     store::{
         Inner,
         contain::contain,
@@ -271,13 +271,14 @@ impl<'a> Work<'a> {
         mut put: impl FnMut(u64, EncodedSegment) -> Result<(), Error>,
     ) -> Result<u64, Error> {
         let spec = self.file.header().spec;
-        let (order, how) = match compression {
+        let compression = compression.map(|own| own.with_series(&spec, &segments));
+        let (order, how) = match &compression {
             Some(compression) => {
-                let how = EncodeOptions { effort: Effort::Strong, keys: &compression.segment_by };
+                let how = self.inner.encode_options(Effort::Strong, &compression.segment_by);
                 (compression.order(&spec), how)
             }
             None => {
-                let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
+                let how = self.inner.encode_options(Effort::Fast, &spec.order_columns);
                 (natural(&spec), how)
             }
         };

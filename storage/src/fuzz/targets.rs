@@ -64,7 +64,8 @@ pub(super) fn blocks() -> Target {
     let mut seeds = Vec::new();
     for (column, array) in sample_batches().iter().flat_map(|batch| batch.columns()).enumerate() {
         for effort in [Effort::Fast, Effort::Strong] {
-            let (shape, stored) = codec::encode(array, effort).expect("it encodes");
+            let (shape, stored) =
+                codec::encode(array, effort, codec::PARSED_LEVELS).expect("it encodes");
             let data_type = types().iter().position(|known| known == array.data_type());
             let data_type = data_type.unwrap_or(9) as u8;
             let body = match shape.squeezed && column % 2 == 0 {
@@ -108,7 +109,7 @@ fn run_block(input: &[u8]) -> String {
         }
         // Answers must not contain numbers, or nearly every input would count as new.
         Err(error) => {
-            format!("{data_type} {}: {}", shape.encoding.min(9), worded(&error.to_string()))
+            format!("{data_type} {}: {}", shape.encoding.min(12), worded(&error.to_string()))
         }
     }
 }
@@ -119,7 +120,8 @@ fn check_again(array: &ArrayRef) {
         let plain = arrow::compute::cast(array, &DataType::Utf8).expect("a dictionary casts");
         return check_again(&plain);
     }
-    let (shape, stored) = codec::encode(array, Effort::Fast).expect("it encodes again");
+    let (shape, stored) =
+        codec::encode(array, Effort::Fast, codec::PARSED_LEVELS).expect("it encodes again");
     let back = codec::decode(array.data_type(), &shape, &stored).expect("it decodes again");
     assert_eq!(back.len(), array.len());
     assert_eq!(back.nulls(), array.nulls().filter(|nulls| nulls.null_count() > 0));
@@ -134,7 +136,7 @@ fn check_again(array: &ArrayRef) {
 /// Property: every block of a header that opens is decoded or refused.
 pub(super) fn headers() -> Target {
     let keys = ["boolean".to_owned(), "text".to_owned()];
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys };
+    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true };
     let encode = |rows: RecordBatch| {
         let csns: Vec<u64> = (0..rows.num_rows() as u64).collect();
         let encoded = segment::encode_with(KEY, &rows, &csns, options).expect("it encodes");

@@ -1,7 +1,9 @@
 //! Reads the matching rows of a block: first the columns of the predicate, then the others, if any rows remain.
 
 mod columns;
+mod distinct_keys;
 mod looked_up;
+mod members;
 mod selection;
 mod shortcuts;
 mod text_filter;
@@ -26,7 +28,7 @@ use self::{
     columns::{as_dictionary, assemble, not_requested, wanted_type},
     selection::{RowSelection, mask_of},
 };
-pub use self::{shortcuts::ScanShortcuts, text_filter::TextFilter};
+pub use self::{members::with_wanted_members, shortcuts::ScanShortcuts, text_filter::TextFilter};
 use super::{
     ScanRequest, ScanStats, Source,
     recent::RecentSlice,
@@ -298,6 +300,10 @@ impl Blocks {
                 arrays.push(older(field, rows)?);
                 continue;
             };
+            if let Some(objects) = self.decode_members(place, position, field, left, stats)? {
+                arrays.push(objects);
+                continue;
+            }
             let wanted = wanted_type(field, stored.data_type());
             let constant = place.segment.constant_rows((place.block, position), &wanted, rows);
             arrays.push(match (constant, decoded.get(&position)) {

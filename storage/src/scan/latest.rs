@@ -2,7 +2,7 @@
 //!
 //! Scans that share a [`Seen`] share the best value found so far for each key. A segment's key index tells which keys a
 //! block holds. Runs whose best possible row is worse than a known one are skipped, and so are blocks of only such
-//! runs. Recent rows, and those of segments without an index, are compared one by one.
+//! runs. Without an index, a scan lists the keys of a block once, and compares its rows one by one if they may be useful.
 
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
@@ -12,22 +12,29 @@ use std::{
 };
 
 use arrow::{
-    array::{Array, ArrayRef, BinaryArray, BooleanBufferBuilder, RecordBatch},
+    array::{Array, ArrayRef, BinaryArray, BooleanBufferBuilder, RecordBatch, UInt64Array},
     buffer::BooleanBuffer,
+    compute::{partition, take_arrays},
     row::{RowConverter, SortField},
 };
 use hypertide_proto::predicate::Value;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Candidate, Scan,
-    blocks::{RowChoice, requested},
+    Scan, ScanStats,
+    blocks::{Blocks, Place, RowChoice, Series, requested},
     numbers::NumberColumn,
 };
 use crate::{Error, segment::Segment};
 
 /// Number of keys up to which rows without an index are compared. With more, the aggregate above the scan is faster.
 const COMPARED_KEYS_MAX: usize = 1 << 14;
+
+/// Least average length of the runs in a batch for which its keys are looked up by runs.
+const RUN_ROWS_MIN: usize = 8;
+
+/// A condition on the requested columns. It returns a bit for each row, set if the row passes.
+pub type RowTest = dyn Fn(&RecordBatch) -> Result<BooleanBuffer, Error> + Send;
 
 /// Selects the useful rows of a scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,17 +166,29 @@ impl Scan {
         self.finder = Some(Finder { latest, seen, runs: BTreeMap::new() });
         self
     }
+
+    /// Lets [`Scan::latest`] choose only among the rows that pass a test.
+    #[must_use]
+    pub fn among(mut self, test: Box<RowTest>) -> Self {
+        self.row_test = Some(test);
+        self
+    }
 }
 
 impl Finder {
     /// Determines which runs of a block may be useful.
-    pub(super) fn use_of(&mut self, candidate: &Candidate, block: usize) -> Result<Use, Error> {
-        let segment = &candidate.segment;
+    pub(super) fn use_of(
+        &mut self,
+        place: &Place,
+        blocks: &mut Blocks,
+        stats: &mut ScanStats,
+    ) -> Result<Use, Error> {
+        let &Place { ref segment, block, .. } = place;
         let keys = match self.runs.entry(segment.key().segment) {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(new) => new.insert(run_keys(segment, &self.latest.keys)?).clone(),
         };
-        let Some(keys) = keys else { return Ok(Use::Unknown) };
+        let Some(keys) = keys else { return self.use_without_index(place, blocks, stats) };
         let by = self.latest.by.as_ref();
         let bound = by.and_then(|by| bound(segment, block, by));
         let rows = segment.block_rows(block);
@@ -180,23 +199,72 @@ impl Finder {
             }
             None => !seen.0.contains_key(keys.value(*run)),
         };
-        let runs: Vec<_> = runs_within(segment, &rows, keys.len()).filter(may_win).collect();
+        let matches = |(run, _): &(Range<usize>, usize)| match &place.series {
+            Series::All => true,
+            Series::Some(ranges) => ranges
+                .get(ranges.partition_point(|own| own.end <= run.start))
+                .is_some_and(|own| own.start < run.end),
+        };
+        let runs: Vec<_> =
+            runs_within(segment, &rows, keys.len()).filter(matches).filter(may_win).collect();
         if runs.is_empty() {
             return Ok(Use::None);
         }
         Ok(Use::Runs(Runs { by: by.cloned(), seen: Arc::clone(&self.seen), keys, runs }))
     }
 
+    fn use_without_index(
+        &self,
+        place: &Place,
+        blocks: &mut Blocks,
+        stats: &mut ScanStats,
+    ) -> Result<Use, Error> {
+        let known = self.seen.lock().0.len();
+        if let Some(by) =
+            self.latest.by.as_ref().filter(|_| (1..COMPARED_KEYS_MAX).contains(&known))
+            && let Some(bound) = bound(&place.segment, place.block, by)
+            && let Some(keys) = blocks.distinct_keys(place, &self.latest.keys, stats)?
+        {
+            let (keys, seen) = (encoded_keys(keys.columns())?, self.seen.lock());
+            if keys.iter().flatten().all(|key| by.score(bound) < seen.threshold(key, by)) {
+                return Ok(Use::None);
+            }
+        }
+        Ok(Use::Unknown)
+    }
+
+    /// Returns the runs of equal keys in a batch; `None` if they are short.
+    fn long_runs(&self, columns: &[ArrayRef], rows: usize) -> Result<Option<Runs>, Error> {
+        let runs = partition(columns).map_err(cannot_compare)?;
+        if runs.is_empty() || runs.len() * RUN_ROWS_MIN > rows {
+            return Ok(None);
+        }
+        let runs: Vec<_> = runs.ranges().into_iter().zip(0..).collect();
+        let starts = UInt64Array::from_iter_values(runs.iter().map(|(run, _)| run.start as u64));
+        let keys =
+            Arc::new(encoded_keys(&take_arrays(columns, &starts, None).map_err(cannot_compare)?)?);
+        Ok(Some(Runs { by: self.latest.by.clone(), seen: Arc::clone(&self.seen), keys, runs }))
+    }
+
     /// Selects the useful rows of a batch; `None` keeps all.
     pub(super) fn useful(&self, rows: &RecordBatch) -> Result<Option<BooleanBuffer>, Error> {
-        let Some(by) =
-            self.latest.by.as_ref().filter(|_| self.seen.lock().0.len() < COMPARED_KEYS_MAX)
-        else {
+        let is_full = self.seen.lock().0.len() >= COMPARED_KEYS_MAX;
+        let has_index = self.runs.values().any(Option::is_some);
+        let Some(by) = self.latest.by.as_ref().filter(|_| has_index || !is_full) else {
             return Ok(None);
         };
-        let values = NumberColumn::of(requested(rows, &by.column)?);
+        let values = requested(rows, &by.column)?;
         let columns = self.latest.keys.iter().map(|name| requested(rows, name).cloned());
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        if !columns.is_empty()
+            && let Some(mut runs) = self.long_runs(&columns, rows.num_rows())?
+        {
+            return Ok(Some(runs.useful(&BooleanBuffer::new_set(rows.num_rows()), Some(values))));
+        }
+        if is_full {
+            return Ok(None);
+        }
+        let values = NumberColumn::of(values);
         let keys = (!columns.is_empty()).then(|| encoded_keys(&columns)).transpose()?;
         let key_of = |row: usize| keys.as_ref().map_or(&[][..], |keys| keys.value(row));
         let mut seen = self.seen.lock();
@@ -241,7 +309,12 @@ impl RowChoice for Runs {
             let Some(best) = rows().map(score).max() else { continue };
             let threshold = match by.rows {
                 1 => self.seen.lock().offer(key, [best], by),
-                _ => self.seen.lock().offer(key, rows().map(score), by),
+                places => {
+                    let mut scores: Vec<_> = rows().map(score).collect();
+                    // Sorted runs take linear time, in either direction.
+                    scores.sort_unstable();
+                    self.seen.lock().offer(key, scores.into_iter().rev().take(places), by)
+                }
             };
             if best >= threshold {
                 rows()
@@ -298,11 +371,14 @@ fn run_keys(segment: &Segment, names: &[String]) -> Result<Option<KeyBytes>, Err
 }
 
 /// Encodes keys as bytes, which are the same for plain values and for those of dictionaries.
-fn encoded_keys(columns: &[ArrayRef]) -> Result<BinaryArray, Error> {
+pub(super) fn encoded_keys(columns: &[ArrayRef]) -> Result<BinaryArray, Error> {
     let fields = columns.iter().map(|column| SortField::new(column.data_type().clone()));
     let convert = |fields: Vec<SortField>| {
         RowConverter::new(fields)?.convert_columns(columns)?.try_into_binary()
     };
-    convert(fields.collect())
-        .map_err(|error| Error::Invalid(format!("cannot compare keys: {error}")))
+    convert(fields.collect()).map_err(cannot_compare)
+}
+
+fn cannot_compare(error: arrow::error::ArrowError) -> Error {
+    Error::Invalid(format!("cannot compare keys: {error}"))
 }

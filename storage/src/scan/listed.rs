@@ -185,7 +185,7 @@ impl Scan {
             return self.blocks.read_chosen(&place, &terms, Some(best), &mut self.stats);
         }
         let use_of = match &mut self.finder {
-            Some(finder) => finder.use_of(candidate, block)?,
+            Some(finder) => finder.use_of(&place, &mut self.blocks, &mut self.stats)?,
             None => Use::Unknown,
         };
         match use_of {
@@ -193,10 +193,10 @@ impl Scan {
                 self.pass_over(&candidate.segment, block);
                 Ok(None)
             }
-            Use::Runs(mut runs) => {
+            Use::Runs(mut runs) if self.row_test.is_none() => {
                 self.blocks.read_chosen(&place, &terms, Some(&mut runs), &mut self.stats)
             }
-            Use::Unknown => {
+            Use::Runs(_) | Use::Unknown => {
                 let rows = self.blocks.read(&place, &terms, &mut self.stats)?;
                 self.of_use(rows)
             }
@@ -210,6 +210,10 @@ impl Scan {
 
     /// Selects the useful rows, if the scan looks for the first rows of an order or for the last rows of each key.
     fn of_use(&mut self, rows: Option<RecordBatch>) -> Result<Option<RecordBatch>, Error> {
+        let rows = match (rows, &self.row_test) {
+            (Some(rows), Some(test)) => select_rows(&rows, test(&rows)?)?,
+            (rows, _) => rows,
+        };
         let Some(rows) = rows else { return Ok(None) };
         let useful = match (&self.finder, &mut self.best) {
             (Some(finder), _) => finder.useful(&rows)?,
@@ -220,11 +224,7 @@ impl Scan {
             (None, None) => None,
         };
         let Some(useful) = useful else { return Ok(Some(rows)) };
-        if useful.count_set_bits() == 0 {
-            return Ok(None);
-        }
-        let kept = filter_record_batch(&rows, &BooleanArray::new(useful, None));
-        kept.map(Some).map_err(|error| Error::Invalid(format!("cannot select rows: {error}")))
+        select_rows(&rows, useful)
     }
 
     /// Counts a skipped block.
@@ -246,6 +246,13 @@ impl Scan {
         }
         may
     }
+}
+
+/// Returns the rows whose bit is set, if there are any.
+fn select_rows(rows: &RecordBatch, selected: BooleanBuffer) -> Result<Option<RecordBatch>, Error> {
+    let kept = (selected.count_set_bits() > 0)
+        .then(|| filter_record_batch(rows, &BooleanArray::new(selected, None)));
+    kept.transpose().map_err(|error| Error::Invalid(format!("cannot select rows: {error}")))
 }
 
 /// Returns the requested statistics from a block's zone map; `None` if they are not all exact.

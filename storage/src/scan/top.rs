@@ -12,7 +12,7 @@ use hypertide_proto::predicate::{Term, Test, Value};
 use super::{Candidate, Scan, blocks::RowChoice, numbers::NumberColumn};
 
 /// A block with the best value that it may hold; `None` if unknown.
-pub(super) type Ranked = (Option<i128>, Candidate, usize);
+pub(super) type Ranked = (Option<Value>, Candidate, usize);
 
 /// The first rows of an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,21 +78,19 @@ pub(super) fn ranked(
     let ranked = blocks.into_iter().map(|(candidate, block)| {
         let zone = candidate.segment.block_zone(block, column);
         let edge = zone.and_then(|zone| if descending { zone.max } else { zone.min });
-        let bound = match edge {
-            Some(Value::Int(bound)) => Some(*bound),
-            _ => None,
-        };
-        (bound, candidate, block)
+        (edge.cloned(), candidate, block)
     });
     let mut ranked: Vec<Ranked> = ranked.collect();
     ranked.sort_by(|(one, ..), (other, ..)| match (one, other) {
-        (Some(one), Some(other)) => order(descending, *other, *one),
+        (Some(one), Some(other)) => order(descending, other, one),
         (one, other) => one.is_none().cmp(&other.is_none()),
     });
     ranked
 }
 
 /// Compares two values; the better one comes first.
-fn order(descending: bool, one: i128, other: i128) -> Ordering {
-    if descending { other.cmp(&one) } else { one.cmp(&other) }
+fn order(descending: bool, one: &Value, other: &Value) -> Ordering {
+    // The order of blocks decides only about speed, so a damaged zone map of another type may stand anywhere.
+    let order = one.compare(other).unwrap_or(Ordering::Equal);
+    if descending { order.reverse() } else { order }
 }

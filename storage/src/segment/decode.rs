@@ -281,13 +281,30 @@ impl Segment {
         extent: &[u8],
         selected: &BooleanBuffer,
     ) -> Result<Option<ArrayRef>, SegmentError> {
-        let may_skip_rows = data_type.is_primitive() || *data_type == DataType::Utf8;
+        let may_skip_rows =
+            data_type.is_primitive() || matches!(data_type, DataType::Utf8 | DataType::Binary);
         let entry = self.entry(block, column).filter(|entry| entry.place.len > 0 && may_skip_rows);
         let Some(entry) = entry else { return Ok(None) };
         verified_body(entry, Address::block(self.key, column, block), extent)
             .and_then(|(shape, stored)| {
                 Ok(codec::decode_selected(data_type, &shape, stored, selected)?)
             })
+            .map_err(|fault| fault.at(self.key, self.place_name(block, column, entry.place)))
+    }
+
+    /// Decodes the selected JSON objects of a block with only the members of some keys; `None` unless it stores them apart.
+    pub(crate) fn decode_members(
+        &self,
+        (block, column): (usize, usize),
+        extent: &[u8],
+        selected: &BooleanBuffer,
+        keys: &[&str],
+    ) -> Result<Option<ArrayRef>, SegmentError> {
+        let Some(entry) = self.entry(block, column).filter(|entry| entry.place.len > 0) else {
+            return Ok(None);
+        };
+        verified_body(entry, Address::block(self.key, column, block), extent)
+            .and_then(|(shape, stored)| Ok(codec::decode_members(&shape, stored, selected, keys)?))
             .map_err(|fault| fault.at(self.key, self.place_name(block, column, entry.place)))
     }
 

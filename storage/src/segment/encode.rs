@@ -37,6 +37,8 @@ pub struct EncodeOptions<'a> {
     /// Columns that the rows are sorted by, before time. They identify a series. Names that the schema lacks are
     /// ignored.
     pub keys: &'a [String],
+    /// True to store decimals, UUIDs and JSON objects in encodings that release 0.3 cannot read.
+    pub parses_strings: bool,
 }
 
 /// Encodes a segment with fast compression and without a key index.
@@ -63,6 +65,7 @@ pub fn encode_with(
     let mut encoder = SegmentEncoder {
         key,
         effort: options.effort,
+        levels: if options.parses_strings { codec::PARSED_LEVELS } else { 0 },
         blocks: cut(rows, &keys),
         extents: Extents::default(),
         bloom_filters: Vec::new(),
@@ -97,6 +100,7 @@ pub fn encode_with(
 struct SegmentEncoder {
     key: SegmentKey,
     effort: Effort,
+    levels: u8,
     /// Rows of each block.
     blocks: Vec<Range<usize>>,
     extents: Extents,
@@ -120,7 +124,7 @@ impl SegmentEncoder {
             let address = Address::block(self.key, column, block);
             let place = match is_constant(&array, &stats) {
                 true => Place::default(),
-                false => put_block(&mut self.extents, address, &array, self.effort)?,
+                false => put_block(&mut self.extents, address, &array, self.effort, self.levels)?,
             };
             let hashes = hashes_of(&array);
             let own = Sketch::of(&hashes);
@@ -142,7 +146,7 @@ impl SegmentEncoder {
             let csns = csns.get(range.clone()).expect("each row has a commit number");
             let array = Int64Array::from_iter_values(csns.iter().map(|csn| csn.cast_signed()));
             let address = Address::block(self.key, column, block);
-            let place = put_block(&mut self.extents, address, &array, self.effort)?;
+            let place = put_block(&mut self.extents, address, &array, self.effort, 0)?;
             entries.push(Entry { place, stats: Stats::of_csns(csns) });
         }
         Ok(entries)
@@ -225,8 +229,9 @@ fn put_block(
     address: Address,
     array: &dyn Array,
     effort: Effort,
+    levels: u8,
 ) -> Result<Place, CodecError> {
-    let (shape, body) = codec::encode(array, effort)?;
+    let (shape, body) = codec::encode(array, effort, levels)?;
     Ok(extents.put(frame::wrap(address, &shape, &body)))
 }
 

@@ -7,20 +7,21 @@
 //! ```text
 //! key columns: varint; each: its position in the schema, varint
 //! unless 0: runs: varint | first rows of the runs | keys of the runs, one column per key
-//! each of these: encoding u8 | squeezed u8 | nulls, body bytes, value bytes: varint | bytes: varint | bytes
+//! each of these: a nested block (codec/column/nested_block.rs)
 //! ```
 
 use std::{ops::Range, sync::Arc};
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt32Array},
+    buffer::BooleanBuffer,
     compute,
     datatypes::{DataType, Int64Type, SchemaRef},
 };
 use hypertide_proto::predicate::{Predicate, Term};
 
 use crate::{
-    codec::{self, CodecError, Effort, Reader, Shape, put_sized, put_varint},
+    codec::{CodecError, Effort, NestedBlock, Reader, put_block, put_varint},
     exact,
 };
 
@@ -136,8 +137,8 @@ impl Keys {
         }
         put_varint(out, self.starts.len() as u128);
         let starts = Int64Array::from_iter_values(self.starts.iter().copied().map(i64::from));
-        put_array(out, &starts)?;
-        self.columns.iter().try_for_each(|keys| put_array(out, keys))
+        put_block(out, &starts, Effort::Fast, 0)?;
+        self.columns.iter().try_for_each(|keys| put_block(out, keys, Effort::Fast, 0))
     }
 
     /// Reads what [`Keys::put`] wrote for a segment of `rows` rows.
@@ -184,30 +185,16 @@ impl Keys {
     }
 }
 
-fn put_array(out: &mut Vec<u8>, array: &dyn Array) -> Result<(), CodecError> {
-    let (shape, stored) = codec::encode(array, Effort::Fast)?;
-    out.extend_from_slice(&[shape.encoding, shape.squeezed.into()]);
-    for number in [shape.nulls, shape.body_bytes, shape.value_bytes] {
-        put_varint(out, number.into());
-    }
-    put_sized(out, &stored);
-    Ok(())
-}
-
 fn read_array(
     reader: &mut Reader<'_>,
     data_type: &DataType,
     rows: u64,
 ) -> Result<ArrayRef, CodecError> {
-    const TOO_LARGE: CodecError = CodecError::Wrong("the keys exceed the size limit");
-    let encoding = reader.u8()?;
-    let squeezed = reader.u8()? != 0;
-    let mut number = || u32::try_from(reader.varint_u64()?).map_err(|_| TOO_LARGE);
-    let (nulls, body_bytes, value_bytes) = (number()?, number()?, number()?);
-    if value_bytes as usize > KEYS_BYTES_MAX {
-        return Err(TOO_LARGE);
-    }
-    let rows = u32::try_from(rows).map_err(|_| TOO_LARGE)?;
-    let shape = Shape { encoding, squeezed, rows, nulls, body_bytes, value_bytes };
-    codec::decode(data_type, &shape, reader.sized()?)
+    let rows =
+        u32::try_from(rows).map_err(|_| CodecError::Wrong("the keys exceed the size limit"))?;
+    NestedBlock::read(reader, rows, KEYS_BYTES_MAX as u32)?.decode(
+        data_type,
+        0,
+        &BooleanBuffer::new_set(rows as usize),
+    )
 }

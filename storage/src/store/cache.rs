@@ -4,7 +4,8 @@
 //! - The cache of extents holds encoded bytes, not decoded blocks: the same memory holds many times the rows, and a hit still
 //!   saves the lookup in the file, the copy and the checksum. Only the decoding remains.
 //! - The cache of rows holds the few rows of a block that a scan for last values has chosen. Dashboards ask for the same ones
-//!   again and again, and each would cost the decoding of a whole block for every column.
+//!   again and again, and each would cost the decoding of a whole block for every column. It also holds the series of
+//!   blocks without a key index.
 //! - The cache of columns holds the decoded blocks in which an index has found rows, so that one row does not cost a block.
 //! - The filter cache holds the blocks in which no row passed a predicate.
 
@@ -69,7 +70,7 @@ impl StoreCaches {
 pub(crate) struct RowsName {
     pub(crate) segment: SegmentKey,
     pub(crate) block: usize,
-    /// Positions in the block.
+    /// Positions in the block; none for its distinct rows.
     pub(crate) rows: Vec<usize>,
     /// The requested columns, with the values for rows that lack one.
     pub(crate) columns: SchemaRef,

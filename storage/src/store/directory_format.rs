@@ -7,8 +7,15 @@ use std::path::Path;
 
 use hypertide_proto::version::ClusterVersion;
 
-use super::disk::{Disk, failed, sync_dir};
-use crate::{Error, tables};
+use super::{
+    Inner,
+    disk::{Disk, failed, sync_dir},
+};
+use crate::{
+    Error,
+    segment::{Effort, EncodeOptions},
+    tables,
+};
 
 const NOTE: &str = "FORMAT";
 /// The format of a directory in a cluster of version 0.
@@ -17,6 +24,19 @@ const UNVERSIONED_FORMAT: u32 = 6;
 /// Returns the format of a directory in a cluster of this version.
 pub(crate) const fn format_of(version: ClusterVersion) -> u32 {
     UNVERSIONED_FORMAT + version.0
+}
+
+impl Inner {
+    /// Returns the options for segments that all nodes of the cluster can read.
+    pub(crate) fn encode_options<'a>(
+        &self,
+        effort: Effort,
+        keys: &'a [String],
+    ) -> EncodeOptions<'a> {
+        let parses_strings =
+            self.node.identity().format >= format_of(ClusterVersion::SAFE_DEFAULTS);
+        EncodeOptions { effort, keys, parses_strings }
+    }
 }
 
 /// Refuses a format that this program cannot read.

@@ -98,7 +98,7 @@ pub(super) fn write_plan(inner: &Inner, plan: FlushPlan) -> Result<(), Error> {
     });
     let sorted = runs(&plan.spec, batches)?;
     let file = file_for(inner, &plan.spec)?;
-    let added = encode_runs(&file, &plan.spec, sorted)?;
+    let added = encode_runs(inner, &file, &plan.spec, sorted)?;
     finish_plan(inner, &file, plan, added, Vec::new())
 }
 
@@ -159,13 +159,14 @@ pub(crate) fn save_manifest(
 }
 
 /// Encodes sorted runs under the file's next segment numbers.
-pub(crate) fn encode_runs(
+fn encode_runs(
+    inner: &Inner,
     file: &ChunkFile,
     spec: &ChunkSpec,
     runs: Vec<Sorted>,
 ) -> Result<Vec<EncodedSegment>, Error> {
     let mut encoded = Vec::new();
-    let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
+    let how = inner.encode_options(Effort::Fast, &spec.order_columns);
     for run in runs {
         let first = file.next_key(encoded.len());
         encoded.extend(encode_run(spec.chunk, first, run, how)?);

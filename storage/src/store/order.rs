@@ -1,10 +1,13 @@
 //! Sort order of the rows in a segment, and compression settings of a chunk.
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ChunkSpec, Error};
+use crate::{ChunkSpec, Error, segment::Segment, summary::distinct};
+
+/// Average number of rows from which a series is worth giving up the order by time. A key may be unique without the time.
+const SERIES_ROWS_MIN: u64 = 100;
 
 /// One column of a sort order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,20 @@ impl CompressionSpec {
                 "column \"{twice}\" appears twice in the compression settings"
             ))),
             None => Ok(()),
+        }
+    }
+
+    /// Lets settings that name only the time group rows by the chunk's series, if these segments have long ones.
+    pub(crate) fn with_series(&self, spec: &ChunkSpec, segments: &[Arc<Segment>]) -> Self {
+        let is_by_time = self.segment_by.is_empty()
+            && self.order_by.iter().all(|by| Some(&by.column) == spec.time_column.as_ref());
+        let series =
+            spec.order_columns.iter().map(|column| distinct(segments.iter(), column).max(1));
+        let are_long = series.fold(SERIES_ROWS_MIN, u64::saturating_mul)
+            <= segments.iter().map(|own| own.rows()).sum();
+        match is_by_time && are_long && spec.time_column.is_some() {
+            true => Self { segment_by: spec.order_columns.clone(), ..self.clone() },
+            false => self.clone(),
         }
     }
 

@@ -93,10 +93,10 @@ async fn a_chunk_goes_through_its_states_with_the_same_rows() {
     assert_eq!((again.state, again.segments, again.rows), (ChunkState::Compressed, 1, 8_100));
     assert!(again.before_bytes > compressed.before_bytes);
     assert!(in_order(&store).is_sorted_by_key(key));
-    // Another order requires another compression.
+    // Another order requires another compression. Without settings, the series of the chunk stay together.
     let by_time = store.compress(CHUNK, CompressionSpec::default()).unwrap();
     assert_eq!(by_time.before_bytes, again.before_bytes);
-    assert!(in_order(&store).is_sorted_by_key(|row| row.0));
+    assert!(in_order(&store).is_sorted_by_key(|row| (row.1.clone(), row.0)));
     let plain = store.decompress(CHUNK).unwrap();
     assert_eq!((plain.state, plain.before_bytes, plain.after_bytes), (ChunkState::Plain, 0, 0));
     assert_eq!(store.decompress(CHUNK).unwrap(), plain);

@@ -93,7 +93,11 @@ impl Binder<'_> {
         let buckets = BucketThreshold::of(node.as_ref()).map(Arc::new);
         above.buckets = buckets.clone().or(above.buckets);
         let children = node.children();
-        let above = if children.len() == 1 { above } else { Above::default() };
+        let above = if children.len() == 1 {
+            above
+        } else {
+            Above { threshold: above.threshold, ..Above::default() }
+        };
         let children = children.into_iter().map(|child| {
             let input = self.bind(child, above.clone())?;
             Ok(match buckets.clone() {

@@ -25,7 +25,7 @@ use datafusion::{
 };
 use futures::{TryStreamExt as _, stream};
 use hypertide_proto::{
-    predicate::{Term, Test},
+    predicate::{Term, Test, Value},
     schema::Column,
 };
 use tokio::sync::SetOnce;
@@ -35,7 +35,7 @@ use crate::{NearestRows, is_countable, run_aggregate::evaluate, scalar::value_of
 
 /// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
 const LISTED_KEYS_MAX: usize = 64;
-/// The same for a column with an index.
+/// The same for integers, and for a column with an index.
 const INDEXED_KEYS_MAX: usize = 1024;
 
 /// The join's comparison of a column of the scan with the values of its build side.
@@ -75,7 +75,7 @@ impl KeyFilter {
             column: column.name.clone(),
             matching,
             listed_max: match matching {
-                KeyMatch::Equal if is_indexed => INDEXED_KEYS_MAX,
+                KeyMatch::Equal if is_indexed || column.column_type.integer() => INDEXED_KEYS_MAX,
                 KeyMatch::Equal => LISTED_KEYS_MAX,
                 KeyMatch::AtLeast | KeyMatch::AtMost => 0,
             },
@@ -287,10 +287,19 @@ impl KeyCollector {
             (None, _) => Vec::new(),
             (Some([least, ..]), KeyMatch::AtLeast) => vec![Test::GtEq(least.clone())],
             (Some([.., greatest]), KeyMatch::AtMost) => vec![Test::LtEq(greatest.clone())],
-            (Some([least, .., greatest]), _) if self.seen.len() > self.filter.listed_max => {
+            (Some([least, .., greatest]), _)
+                if self.seen.len() > self.filter.listed_max
+                    || values.as_deref().is_some_and(fills_range) =>
+            {
                 vec![Test::GtEq(least.clone()), Test::LtEq(greatest.clone())]
             }
             (Some(all), _) => vec![Test::In(all.to_vec())],
         }
     }
+}
+
+/// Returns true for many sorted keys that leave out no integer between them.
+fn fills_range(keys: &[Value]) -> bool {
+    keys.len() > LISTED_KEYS_MAX
+        && matches!(keys, [Value::Int(least), .., Value::Int(greatest)] if greatest.abs_diff(*least) < keys.len() as u128)
 }

@@ -29,6 +29,7 @@ use super::{
     range_selector::RangeSelector,
     scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
     scan_stream::StepwiseScan,
+    text_condition::row_test,
 };
 use crate::OwnRows;
 
@@ -190,7 +191,7 @@ impl Reader {
         let Some((mut scan, chunk)) = self.scan.take().filter(|_| wanted > 0) else {
             return Ok(None);
         };
-        if self.bound.above.threshold.is_some() || self.bound.above.buckets.is_some() {
+        if self.is_narrowed() || self.bound.above.buckets.is_some() {
             scan.narrow(self.useful()?);
         } else if self.selectors.iter().any(|own| own.ranges.nearest.is_some()) {
             let Some(terms) = self.range_terms(&chunk) else { return Ok(None) };
@@ -271,7 +272,8 @@ impl Reader {
 
     /// Returns the specification of a top-k scan with a further term that enough rows pass, if an index of the order finds one.
     fn bound_by_index(&self, scan: &mut Scan, chunk: &ScannedChunk) -> Result<Option<ScanSpec>> {
-        let Some(ScanOrder { column, descending, rows: Some(wanted) }) = &self.spec.order else {
+        let Some(ScanOrder { column, descending, rows: Some(wanted), .. }) = &self.spec.order
+        else {
             return Ok(None);
         };
         if self.spec.index_on_stored(column).is_none()
@@ -318,7 +320,10 @@ impl Reader {
             scan = scan.ordered(&own.time, !own.looks_ahead());
         } else if let Some(latest) = &self.spec.latest {
             scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
-        } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {
+            if let Some(filter) = self.bound.above.filter.clone() {
+                scan = scan.among(row_test(filter, Arc::clone(&self.schema)));
+            }
+        } else if let Some(ScanOrder { column, descending, rows, .. }) = self.spec.order.clone() {
             scan = match rows {
                 Some(rows) => scan.top(Top { column, descending, rows }),
                 None => scan.ordered(&column, descending),
@@ -378,7 +383,7 @@ impl Reader {
             return Ok(Vec::from_iter(buckets.term(time)));
         }
         match (&self.bound.above.threshold, &self.spec.order) {
-            (Some(threshold), Some(order)) => threshold.terms(order),
+            (Some(threshold), Some(order)) => threshold.terms(order, self.spec.time.as_ref()),
             _ => Ok(Vec::new()),
         }
     }

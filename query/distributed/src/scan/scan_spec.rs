@@ -15,7 +15,7 @@ use hypertide_proto::{
     schema::{Column, ColumnType, NAME_BYTES_MAX},
     time::TimeRange,
 };
-use hypertide_storage::{Asked, Latest, LatestBy, RowsSince, SampleShares};
+use hypertide_storage::{Asked, Latest, LatestBy, RowsSince, SampleShares, with_wanted_members};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -45,14 +45,27 @@ pub struct ScannedChunk {
 }
 
 /// Sort column of a scan whose first rows in this order are needed first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScanOrder {
-    /// Name of a column of integers, decimals, timestamps or dates; in an ordinary table also of texts.
+    /// Name of a column of integers, decimals, timestamps or dates; in an ordinary table or for a page also of texts.
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,
     /// Number of rows needed, beside those that tie with the last one; `None` if a filter above may drop any of them.
     pub rows: Option<usize>,
+    /// For a page whose second sort column is the time.
+    pub page: Option<PageStart>,
+}
+
+/// The place after which a page by series and time begins.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PageStart {
+    /// The first value of the sort column that a needed row can have.
+    pub series: Value,
+    /// A test of the time that the needed rows of this series pass.
+    pub time: Test,
+    /// True if the latest times come first.
+    pub descending: bool,
 }
 
 /// Part of a scan that is sent to the data nodes.
@@ -78,6 +91,9 @@ pub struct ScanSpec {
     /// Positions of the columns that are output in their stored form. Set by the data node.
     #[serde(skip)]
     pub unconverted: BTreeSet<usize>,
+    /// Positions of JSON columns, each with the only keys that the plan reads. Set by the data node.
+    #[serde(skip)]
+    pub members: BTreeMap<usize, BTreeSet<String>>,
     /// True if only the number of rows is needed: a column is read but not output.
     pub rows_only: bool,
     /// Predicate for pruning: rows that fail it may be skipped.
@@ -111,6 +127,8 @@ pub struct ScanSpec {
     pub answer: Option<Vec<Asked>>,
     /// For queries that need only the latest row of each key.
     pub latest: Option<Latest>,
+    /// True if these rows may well lie in any chunk, as below a filter.
+    pub may_read_all: bool,
     /// True if most groups of the aggregate above are expected to have one row.
     pub has_single_groups: bool,
     /// Chunks to scan.
@@ -151,6 +169,7 @@ impl ScanSpec {
             stored: stored.collect(),
             ids: BTreeSet::new(),
             unconverted: BTreeSet::new(),
+            members: BTreeMap::new(),
             rows_only,
             predicate: Predicate::default(),
             tested: Vec::new(),
@@ -165,6 +184,7 @@ impl ScanSpec {
             limit: None,
             answer: None,
             latest: None,
+            may_read_all: false,
             has_single_groups: false,
             chunks: Vec::new(),
         }
@@ -182,7 +202,9 @@ impl ScanSpec {
         };
         let mut chunks: Vec<ScannedChunk> = chunks.into_iter().map(leaf_chunk).collect();
         let descending = match (&self.order, &self.latest) {
-            (Some(order), _) => Some(order.descending),
+            (Some(order), _) => {
+                Some(order.page.as_ref().map_or(order.descending, |page| page.descending))
+            }
             (None, Some(latest)) => latest.by.as_ref().map(|by| by.descending),
             (None, None) => None,
         };
@@ -191,6 +213,10 @@ impl ScanSpec {
             if descending {
                 chunks.reverse();
             }
+        }
+        if let (Some(ScanOrder { page: Some(page), .. }), Some(time)) = (&self.order, &self.time) {
+            let start = [Term { column: time.clone(), test: page.time.clone() }];
+            chunks.sort_by_cached_key(|chunk| !self.may_hold(chunk, &start));
         }
         Self { chunks, ..self.clone() }
     }
@@ -246,13 +272,17 @@ impl ScanSpec {
             && self.ranges.iter().all(|own| own.nearest.is_none())
     }
 
-    /// Returns how many chunks are worth reading in parallel: one if few rows are needed, and with an order only
+    /// Returns how many chunks are worth reading in parallel: one if few rows are needed, and with an order by time only
     /// those that may hold the first rows. The result is between 1 and `cores`.
     pub fn useful_partitions(&self, cores: usize) -> usize {
         if self.limit.is_some_and(|rows| rows <= FEW_ROWS) {
             return 1;
         }
-        let ordered = self.order.is_some() || self.latest.as_ref().is_some_and(|l| l.by.is_some());
+        let ordered = self
+            .order
+            .as_ref()
+            .is_some_and(|own| own.page.is_some() || Some(&own.column) == self.time.as_ref())
+            || !self.may_read_all && self.latest.as_ref().is_some_and(|own| own.by.is_some());
         let first = self.chunks.first().map(|chunk| chunk.time);
         let alike = |chunk: &&ScannedChunk| !ordered || Some(chunk.time) == first;
         self.chunks.iter().take_while(alike).take(cores).count().max(1)
@@ -321,18 +351,22 @@ impl ScanSpec {
         if self.rows_only && !self.text_conditions.is_empty() {
             return Arc::new(Schema::empty());
         }
-        self.schema_of(Column::to_stored_field, |texts| {
+        let field = |at, column: &Column| match self.members.get(&at) {
+            Some(keys) => with_wanted_members(column.to_stored_field(), keys),
+            None => column.to_stored_field(),
+        };
+        self.schema_of(field, |texts| {
             DataType::Dictionary(Box::new(DataType::Int32), Box::new(texts.clone()))
         })
     }
 
     fn schema_of(
         &self,
-        field: impl Fn(&Column) -> Field,
+        field: impl Fn(usize, &Column) -> Field,
         id: impl Fn(&DataType) -> DataType,
     ) -> SchemaRef {
         let fields = self.columns.iter().enumerate().map(|(at, column)| {
-            let field = field(column);
+            let field = field(at, column);
             match self.ids.contains(&at) {
                 true => field.clone().with_data_type(id(field.data_type())),
                 false if self.unconverted.contains(&at) => {
@@ -362,7 +396,7 @@ impl ScanSpec {
         if self.rows_only {
             return Arc::new(Schema::empty());
         }
-        self.schema_of(scanned_field, |_| DataType::UInt32)
+        self.schema_of(|_, column| scanned_field(column), |_| DataType::UInt32)
     }
 }
 
@@ -381,7 +415,10 @@ impl fmt::Display for ScanSpec {
         let named = |(at, column): (usize, &Column)| match self.ids.contains(&at) {
             true => format!("{} (id)", column.name),
             false if column.name == CHUNK_COLUMN => "(chunk)".to_owned(),
-            false => column.name.clone(),
+            false => self
+                .members
+                .get(&at)
+                .map_or_else(|| column.name.clone(), |keys| format!("{} {keys:?}", column.name)),
         };
         let columns: Vec<String> = match self.rows_only {
             true => Vec::new(),
@@ -411,7 +448,7 @@ impl fmt::Display for ScanSpec {
         for filter in &self.key_filters {
             write!(f, ", {filter}")?;
         }
-        if let Some(ScanOrder { column, descending, rows }) = &self.order {
+        if let Some(ScanOrder { column, descending, rows, .. }) = &self.order {
             write!(f, ", order={column}{}", if *descending { " desc" } else { "" })?;
             rows.map_or(Ok(()), |rows| write!(f, ", first={rows}"))?;
         }

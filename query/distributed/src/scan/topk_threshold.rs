@@ -28,8 +28,8 @@ impl TopkThreshold {
         filter.downcast_ref::<DynamicFilterPhysicalExpr>().is_some().then_some(Self(filter))
     }
 
-    /// Returns the current threshold as conditions on the first sort column.
-    pub(super) fn terms(&self, order: &ScanOrder) -> Result<Vec<Term>> {
+    /// Returns the current threshold as conditions on the first sort column, and on the time once a page lies within one series.
+    pub(super) fn terms(&self, order: &ScanOrder, time: Option<&String>) -> Result<Vec<Term>> {
         let Some(filter) = self.0.downcast_ref::<DynamicFilterPhysicalExpr>() else {
             return Ok(Vec::new());
         };
@@ -38,6 +38,18 @@ impl TopkThreshold {
         let Some(value) = found.and_then(|literal| value_of(literal.value())) else {
             return Ok(Vec::new());
         };
+        let mut terms = Vec::new();
+        if let Some((page, time)) =
+            order.page.as_ref().filter(|page| page.series == value).zip(time)
+        {
+            let end = second_threshold(&current).and_then(|literal| value_of(literal.value()));
+            let end = end.map(if page.descending { Test::GtEq } else { Test::LtEq });
+            terms.extend(
+                end.into_iter()
+                    .chain([page.time.clone()])
+                    .map(|test| Term { column: time.clone(), test }),
+            );
+        }
         // With further sort columns, rows equal to the threshold may still reach the result.
         let test = match (order.descending, alone) {
             (true, true) => Test::Gt(value),
@@ -45,7 +57,8 @@ impl TopkThreshold {
             (false, true) => Test::Lt(value),
             (false, false) => Test::LtEq(value),
         };
-        Ok(vec![Term { column: order.column.clone(), test }])
+        terms.push(Term { column: order.column.clone(), test });
+        Ok(terms)
     }
 }
 
@@ -56,6 +69,18 @@ fn threshold(expr: &Arc<dyn PhysicalExpr>) -> Option<&Literal> {
     match binary.op() {
         Operator::Or => threshold(binary.left()).or_else(|| threshold(binary.right())),
         Operator::Lt | Operator::Gt => binary.right().downcast_ref::<Literal>(),
+        _ => None,
+    }
+}
+
+/// Finds the constant of `c2`, for a column without NULLs.
+fn second_threshold(expr: &Arc<dyn PhysicalExpr>) -> Option<&Literal> {
+    let binary = expr.downcast_ref::<BinaryExpr>()?;
+    match binary.op() {
+        Operator::Or => {
+            second_threshold(binary.left()).or_else(|| second_threshold(binary.right()))
+        }
+        Operator::And => threshold(binary.right()),
         _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Tests that the shortcuts for time buckets, texts, joins and last rows answer as plans without push-down do.
 
 mod batch_kernels;
+mod long_histories;
 mod nearest_rows;
 mod statistics;
 

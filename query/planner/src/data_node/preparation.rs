@@ -25,10 +25,10 @@ use hypertide_storage::ChunkStore;
 
 use super::lookup::DecodedLookup;
 use crate::rules::{
-    JoinSpilling, aggregate_in_one_step, compute_moving_sums, filter_by_join_keys,
-    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, keep_stored_numerics,
-    look_up_expressions, merge_stored_partials, prepare_expressions, search_ranges, spill_joins,
-    yield_in_joins,
+    JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
+    group_by_runs, inline_numeric_keys, keep_stored_numerics, look_up_expressions,
+    merge_stored_partials, prepare_expressions, read_used_members, search_ranges, speed_up_windows,
+    spill_joins, yield_in_joins,
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
@@ -67,7 +67,8 @@ impl FragmentPreparer {
         store: &ChunkStore,
     ) -> Result<Plan, RpcError> {
         let plan = if request.scan_rows.is_empty() {
-            adapt_to_chunks(&self.decode(&request.plan)?, store)
+            read_used_members(&self.decode(&request.plan)?)
+                .and_then(|plan| adapt_to_chunks(&plan, store))
         } else {
             let template = self.template(&request.plan)?;
             let rows = TemplateRows::decode(&request.scan_rows).map_err(invalid)?;
@@ -103,7 +104,7 @@ impl FragmentPreparer {
         if let Some(template) = self.templates.get(bytes) {
             return Ok(template);
         }
-        let plan = self.decode(bytes)?;
+        let plan = read_used_members(&self.decode(bytes)?).map_err(invalid)?;
         let scan = only_scan(&plan)
             .ok_or_else(|| RpcError::new(Code::Invalid, "a template must have exactly one scan"))?;
         let template = Arc::new(DecodedTemplate {
@@ -149,7 +150,7 @@ fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
     let plan = inline_numeric_keys(aggregate_in_one_step(partition_scans(plan, partitions)?)?)?;
     let plan = prepare_expressions(&search_ranges(&yield_in_joins(&plan)?)?)?;
-    spill_joins(&compute_moving_sums(group_by_runs(plan)?)?, JoinSpilling::WhenFull)
+    spill_joins(&speed_up_windows(group_by_runs(plan)?)?, JoinSpilling::WhenFull)
 }
 
 fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {

@@ -562,5 +562,6 @@ fn scan_order(
         column: column.name.clone(),
         descending: key.descending,
         rows: None,
+        page: None,
     })
 }

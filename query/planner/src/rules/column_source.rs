@@ -1,6 +1,6 @@
 //! Traces a column of a plan back to the scan that reads it.
 
-use std::{ptr, sync::Arc};
+use std::{collections::BTreeSet, ptr, sync::Arc};
 
 use datafusion::{
     common::JoinType,
@@ -8,6 +8,7 @@ use datafusion::{
     physical_expr::{
         PhysicalExpr, ScalarFunctionExpr,
         expressions::{CastExpr, Column},
+        utils::collect_columns,
     },
     physical_plan::{
         ExecutionPlan, WindowExpr,
@@ -165,4 +166,11 @@ fn source_in_join(at: usize, join: &HashJoinExec) -> Option<ColumnSource<'_>> {
 
 pub(super) fn before_projection(at: usize, projection: Option<&[usize]>) -> Option<usize> {
     projection.map_or(Some(at), |kept| kept.get(at).copied())
+}
+
+/// Returns the positions of the columns that expressions read.
+pub(super) fn read_columns<'a>(
+    exprs: impl IntoIterator<Item = &'a Arc<dyn PhysicalExpr>>,
+) -> BTreeSet<usize> {
+    exprs.into_iter().flat_map(collect_columns).map(|column| column.index()).collect()
 }

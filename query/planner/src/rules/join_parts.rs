@@ -1,6 +1,6 @@
 //! The parts that DataFusion's join operators have in common, and the bounds in their filters.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
     common::{
@@ -21,7 +21,12 @@ use datafusion::{
 use hypertide_distributed::{KeyMatch, is_countable};
 use hypertide_sql::functions::KERNEL_PREFIX;
 
-use super::{Plan, prepare_expression, spilling_join::find_hash_join};
+use super::{
+    Plan,
+    column_source::{before_projection, read_columns},
+    prepare_expression,
+    spilling_join::find_hash_join,
+};
 
 /// A join of any method.
 pub struct JoinParts<'a> {
@@ -124,7 +129,39 @@ impl<'a> JoinParts<'a> {
         })
     }
 
-    fn side(&self, side: JoinSide) -> &Plan {
+    /// Returns the input of a column of the result, and its position there; `None` for a mark.
+    pub(super) fn source_of(&self, at: usize) -> Option<(JoinSide, usize)> {
+        use JoinType::{
+            Full, Inner, Left, LeftAnti, LeftMark, LeftSemi, Right, RightAnti, RightMark, RightSemi,
+        };
+        let width = |side| self.side(side).schema().fields().len();
+        let at = before_projection(at, self.projection)?;
+        let (side, at) = match (self.kind, at.checked_sub(width(JoinSide::Left))) {
+            (Inner | Left | Right | Full, Some(at)) => (JoinSide::Right, at),
+            (Inner | Left | Right | Full | LeftSemi | LeftAnti | LeftMark, _) => {
+                (JoinSide::Left, at)
+            }
+            (RightSemi | RightAnti | RightMark, _) => (JoinSide::Right, at),
+        };
+        (at < width(side)).then_some((side, at))
+    }
+
+    /// Returns the positions of the columns of an input that the keys and the filter read.
+    pub(super) fn compared_columns(&self, side: JoinSide) -> BTreeSet<usize> {
+        let mut columns = read_columns(
+            self.keys.iter().map(|(left, right)| if side == JoinSide::Left { left } else { right }),
+        );
+        columns.extend(
+            self.filter
+                .into_iter()
+                .flat_map(JoinFilter::column_indices)
+                .filter(|own| own.side == side)
+                .map(|own| own.index),
+        );
+        columns
+    }
+
+    pub(super) fn side(&self, side: JoinSide) -> &'a Plan {
         if side == JoinSide::Left { self.sides[0] } else { self.sides[1] }
     }
 

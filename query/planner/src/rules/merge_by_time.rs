@@ -14,10 +14,7 @@ use datafusion::{
 use hypertide_distributed::{RemoteFragmentExec, TimeMergeExec};
 use hypertide_proto::schema::ColumnType;
 
-use super::{
-    Plan,
-    push_down::scan_hints::{column_below, scan_below},
-};
+use super::{Plan, push_down::scan_order::StreamedColumn};
 
 /// Greatest limit for which the answers of all nodes are held in memory.
 const ROWS_MAX: usize = 1000;
@@ -65,9 +62,7 @@ fn is_time(plan: &Plan, expr: &Arc<dyn PhysicalExpr>) -> bool {
             expr.downcast_ref::<Column>().and_then(|column| projection.expr().get(column.index()));
         return source.is_some_and(|source| is_time(projection.input(), &source.expr));
     }
-    let time = scan_below(plan, true).and_then(|scan| scan.spec().time.as_ref());
-    column_below(plan, expr).is_some_and(|column| {
-        Some(&column.name) == time
-            && !matches!(column.column_type, ColumnType::Date | ColumnType::Uuid)
+    StreamedColumn::of(expr, plan).is_some_and(|own| {
+        own.is_time() && !matches!(own.column.column_type, ColumnType::Date | ColumnType::Uuid)
     })
 }

@@ -9,6 +9,7 @@ mod join;
 pub(super) mod last_rows;
 pub(super) mod scan_filters;
 pub(super) mod scan_hints;
+pub(super) mod scan_order;
 mod sort_and_limit;
 pub(super) mod text_filters;
 pub(super) mod top_buckets;

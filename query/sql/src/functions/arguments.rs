@@ -420,6 +420,7 @@ macro_rules! fixed_size_values {
                 PrimitiveBuilder::with_capacity(rows)
             }
 
+            #[inline(always)]
             fn append(builder: &mut Self::Builder, value: Option<Self>) {
                 builder.append_option(value);
             }

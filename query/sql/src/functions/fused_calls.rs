@@ -10,6 +10,7 @@
 //! Within a fused call, numerics pass between [short kernels](super::Function::short) as plain integers.
 
 pub(super) mod numeric_chains;
+mod numeric_choice;
 pub(super) mod short_operand;
 
 use std::{

@@ -5,10 +5,12 @@
 
 mod binary_column;
 
-use std::fmt;
+use std::{collections::VecDeque, fmt};
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
-use hypertide_runtime::Error;
+use bytes::{Buf as _, Bytes};
+use futures::future::try_join_all;
+use hypertide_runtime::{Error, worker_pool::cores};
 use hypertide_sql::pg_types::{
     pg_type::PgType,
     text_output::{TextColumn, TextStyle},
@@ -21,12 +23,17 @@ use super::frontend::Format;
 const NULL: [u8; 4] = (-1_i32).to_be_bytes();
 /// Size of a length field. The length of a message includes the field itself, that of a value does not.
 const LENGTH_BYTES: usize = 4;
+/// Number of values whose texts are worth waking a thread, and the size at which it leaves the rest to the session.
+const PART_TEXTS_MIN: usize = 8192;
+const AHEAD_BYTES_MAX: usize = 2 << 20;
 
 /// Encoder for the rows of one batch.
 pub(super) struct Rows {
     columns: Vec<Column>,
     count: usize,
     next: usize,
+    /// DataRow messages of the rows before `next` that were not written yet.
+    ahead: Bytes,
 }
 
 impl fmt::Debug for Rows {
@@ -48,11 +55,43 @@ impl Rows {
             .zip(types)
             .map(|(array, (pg_type, format))| Column::new(array, *pg_type, *format, style))
             .collect::<Result<_, Error>>()?;
-        Ok(Self { columns, count: batch.num_rows(), next: 0 })
+        Ok(Self { columns, count: batch.num_rows(), next: 0, ahead: Bytes::new() })
+    }
+
+    /// Returns encoders for consecutive parts of a batch. If many values need a text, the parts have computed these on all cores.
+    pub(super) async fn in_parts(
+        batch: &RecordBatch,
+        types: &[(PgType, Format)],
+        style: TextStyle,
+    ) -> Result<VecDeque<Self>, Error> {
+        let whole = Self::new(batch, types, style)?;
+        let texts = whole.columns.iter().filter(|column| matches!(column, Column::Text(_))).count();
+        let parts = (texts * whole.count / PART_TEXTS_MIN).min(cores());
+        if parts < 2 {
+            return Ok([whole].into());
+        }
+        let (count, length) = (whole.count, whole.count.div_ceil(parts));
+        let tasks = (0..count).step_by(length).map(|start| {
+            let part = Self::new(&batch.slice(start, length.min(count - start)), types, style);
+            tokio::task::spawn_blocking(|| part.map(Self::encode_ahead))
+        });
+        try_join_all(tasks).await.map_err(|_| Error::query_panicked())?.into_iter().collect()
+    }
+
+    fn encode_ahead(mut self) -> Self {
+        let mut messages = Vec::new();
+        while messages.len() < AHEAD_BYTES_MAX && self.write_next(&mut messages) {}
+        Self { ahead: messages.into(), ..self }
     }
 
     /// Appends the next row as a DataRow message; returns false if there is none.
     pub(super) fn write_next(&mut self, out: &mut Vec<u8>) -> bool {
+        if let Some([_, length @ ..]) = self.ahead.first_chunk::<{ 1 + LENGTH_BYTES }>() {
+            let length = 1 + u32::from_be_bytes(*length) as usize;
+            out.extend_from_slice(self.ahead.split_at(length).0);
+            self.ahead.advance(length);
+            return true;
+        }
         if self.next >= self.count {
             return false;
         }

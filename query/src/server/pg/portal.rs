@@ -1,6 +1,6 @@
 //! Sends results to the client, all at once or in portions.
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
+use std::{collections::VecDeque, fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use arrow::{array::RecordBatch, datatypes::Schema};
 use datafusion::{
@@ -54,7 +54,7 @@ pub(super) struct Cursor {
     batches: SendableRecordBatchStream,
     types: Vec<(PgType, Format)>,
     style: TextStyle,
-    rows: Option<Rows>,
+    rows: VecDeque<Rows>,
     /// The batch of `rows`, and the number of rows before it.
     batch: Option<(RecordBatch, u64)>,
     /// Number of rows in earlier portions.
@@ -82,7 +82,7 @@ impl Cursor {
             batches,
             types,
             style,
-            rows: None,
+            rows: VecDeque::new(),
             batch: None,
             sent_before: 0,
             sent: 0,
@@ -100,15 +100,14 @@ impl Cursor {
     ) -> Result<bool, Fault> {
         self.sent_before += std::mem::take(&mut self.sent);
         loop {
-            while let Some(rows) = &mut self.rows {
+            while let Some(rows) = self.rows.front_mut() {
                 if self.sent == most {
                     return Ok(false);
                 }
                 let start = writer.buffer().len();
                 if !rows.write_next(writer.buffer()) {
-                    self.rows = None;
-                    self.batch = None;
-                    break;
+                    self.rows.pop_front();
+                    continue;
                 }
                 encode_row(writer.buffer(), start, &self.types, reader.encoding)?;
                 self.sent += 1;
@@ -116,11 +115,12 @@ impl Cursor {
                     watch.over(reader, writer.flush()).await??;
                 }
             }
+            self.batch = None;
             // A panic of the query leaves the session intact.
             let next = AssertUnwindSafe(self.batches.try_next()).catch_unwind();
             let next = watch.over(reader, next).await?.map_err(|_| Error::query_panicked())?;
             let Some(batch) = next.map_err(Error::from)? else { return Ok(true) };
-            self.rows = Some(Rows::new(&batch, &self.types, self.style)?);
+            self.rows = Rows::in_parts(&batch, &self.types, self.style).await?;
             self.batch = Some((batch, self.sent_before + self.sent));
         }
     }

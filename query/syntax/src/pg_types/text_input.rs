@@ -108,6 +108,9 @@ fn parse_float<T: FromStr + Copy>(
 
 /// Parses a UUID and returns its canonical form. It may stand in braces, and have a hyphen after each four digits.
 pub fn parse_uuid(text: &str) -> Result<String, Error> {
+    if text.len() == uuid::fmt::Hyphenated::LENGTH && uuid::Uuid::try_parse(text).is_ok() {
+        return Ok(text.to_ascii_lowercase());
+    }
     let inner = text.strip_prefix('{').map_or(Some(text), |rest| rest.strip_suffix('}'));
     let parse = |inner: &str| {
         let mut bytes = [0; UUID_BYTES];

@@ -17,14 +17,15 @@ use arrow::{
 };
 
 use super::{
-    BOOLEANS, COLD_FLOATS, DICTIONARY_STRINGS, FLOAT_BITS, INTEGERS, NULLS, OTHER_TYPE,
-    PLAIN_STRINGS, SCALED_FLOATS, Shape, WIDE_INTEGERS,
+    BOOLEANS, COLD_FLOATS, DECIMAL_STRINGS, DICTIONARY_STRINGS, FLOAT_BITS, INTEGERS, NULLS,
+    OBJECT_TEXTS, OTHER_TYPE, PLAIN_STRINGS, SCALED_FLOATS, Shape, UUID_TEXTS, WIDE_INTEGERS,
 };
 use crate::codec::{
     CodecError,
     bytes::Reader,
     floats::{self, Real},
     ints,
+    parsed::{PARSED_LEVELS, WantedRows, decimals::DecimalForm, objects, uuids},
     row_mask::RowMask,
     squeeze,
     strings::{self, Decoded, DictionaryEntries},
@@ -42,11 +43,69 @@ pub(crate) fn decode(
         let nulls = || new_null_array(data_type, shape.rows as usize);
         return empty.then(nulls).ok_or(CodecError::Wrong("a block of nulls has a body"));
     }
+    if shape.is_parsed() {
+        return decode_parsed(
+            data_type,
+            shape,
+            stored,
+            &BooleanBuffer::new_set(shape.rows as usize),
+            PARSED_LEVELS,
+            None,
+        );
+    }
     read_body(shape, stored, |reader, nulls| read_values(reader, data_type, shape, nulls))
 }
 
+/// Decodes the selected JSON objects with only the members of some keys; `None` if the block has another encoding.
+pub(crate) fn decode_members(
+    shape: &Shape,
+    stored: &[u8],
+    selected: &BooleanBuffer,
+    keys: &[&str],
+) -> Result<Option<ArrayRef>, CodecError> {
+    (shape.encoding == OBJECT_TEXTS)
+        .then(|| decode_parsed(&DataType::Utf8, shape, stored, selected, PARSED_LEVELS, Some(keys)))
+        .transpose()
+}
+
+/// Decodes the selected rows of a parsed block that may have so many levels.
+pub(super) fn decode_parsed(
+    data_type: &DataType,
+    shape: &Shape,
+    stored: &[u8],
+    selected: &BooleanBuffer,
+    levels: u8,
+    keys: Option<&[&str]>,
+) -> Result<ArrayRef, CodecError> {
+    shape.check()?;
+    let levels = levels.checked_sub(1).ok_or(CodecError::Wrong("blocks are nested too deeply"))?;
+    let plain = if let DataType::Dictionary(_, values) = data_type { values } else { data_type };
+    read_body(shape, stored, |reader, nulls| {
+        let rows = WantedRows::new(shape, nulls, selected);
+        let (offsets, mut bytes) = match (plain, shape.encoding) {
+            (DataType::Binary, DECIMAL_STRINGS) => DecimalForm::Binary.decode(reader, &rows),
+            (DataType::Utf8, DECIMAL_STRINGS) => DecimalForm::Text.decode(reader, &rows),
+            (DataType::Utf8, UUID_TEXTS) => uuids::decode(reader, &rows),
+            (DataType::Utf8, OBJECT_TEXTS) => objects::decode(reader, &rows, levels, keys),
+            _ => Err(OTHER_TYPE),
+        }?;
+        if keys.is_some() {
+            bytes.shrink_to_fit();
+        } else if selected.count_set_bits() == selected.len()
+            && bytes.len() != shape.value_bytes as usize
+        {
+            return Err(strings::OTHER_SIZE);
+        }
+        let strings = match plain {
+            DataType::Binary => byte_array::<BinaryType>((offsets, bytes), rows.nulls),
+            _ => byte_array::<Utf8Type>((offsets, bytes), rows.nulls),
+        };
+        compute::cast(&strings?, data_type).map_err(|_| OTHER_TYPE)
+    })
+}
+
 /// Decodes only the selected rows of a block; `selected` has a bit for each row. `None` if that takes as long as decoding all:
-/// for blocks with nulls, and for other values than numbers and texts with a dictionary.
+/// unless the block is parsed, or has numbers or texts with a dictionary, without nulls.
 pub(crate) fn decode_selected(
     data_type: &DataType,
     shape: &Shape,
@@ -58,6 +117,9 @@ pub(crate) fn decode_selected(
         return Err(CodecError::Wrong("the block does not have the expected number of rows"));
     }
     let read = match (data_type, shape.encoding) {
+        _ if shape.is_parsed() => {
+            decode_parsed(data_type, shape, stored, selected, PARSED_LEVELS, None)
+        }
         _ if shape.nulls > 0 => return Ok(None),
         (DataType::Utf8, DICTIONARY_STRINGS) => read_body(shape, stored, |reader, _| {
             let value_bytes = shape.value_bytes as usize;
@@ -306,8 +368,10 @@ fn narrow<T: ArrowPrimitiveType<Native: TryFrom<i64>>>(
     values: Vec<i64>,
     nulls: Option<NullBuffer>,
 ) -> Result<ArrayRef, CodecError> {
-    let values: Result<Vec<T::Native>, _> = values.into_iter().map(T::Native::try_from).collect();
-    let values =
-        values.map_err(|_| CodecError::Wrong("an integer is out of range for its type"))?;
+    // Without an early exit, the compiler vectorizes both loops.
+    if values.iter().fold(false, |any, value| any | T::Native::try_from(*value).is_err()) {
+        return Err(CodecError::Wrong("an integer is out of range for its type"));
+    }
+    let values = values.iter().map(|value| T::Native::usize_as(*value as usize)).collect();
     Ok(Arc::new(primitive::<T>(values, nulls)?))
 }

@@ -90,6 +90,11 @@ impl TextFilter {
         }
         let chosen = compute::filter(texts, &BooleanArray::new(asked.clone(), None))
             .map_err(|error| Error::Invalid(format!("cannot filter texts: {error}")))?;
+        self.test_chosen(chosen, asked)
+    }
+
+    /// Like [`Self::test_runs`], given only the texts of the asked rows.
+    fn test_chosen(&self, chosen: ArrayRef, asked: &BooleanBuffer) -> Result<BooleanBuffer, Error> {
         let passed = (self.test)(chosen)?;
         let mut bits = BooleanBufferBuilder::new(asked.len());
         bits.append_n(asked.len(), false);
@@ -120,6 +125,12 @@ impl Blocks {
                         StoredTexts { texts, run_rows: None }
                     }
                     None => {
+                        if let Some(objects) =
+                            self.decode_members(place, position, &filter.column, left, stats)?
+                        {
+                            left.and(&filter.test_chosen(objects, &left.bits())?);
+                            continue;
+                        }
                         let extent =
                             self.extent(segment, segment.place(*block, position), stats)?;
                         let stored = segment.decode_texts(*block, position, &extent);

@@ -232,7 +232,8 @@ fn no_block_takes_more_than_its_rows_can() {
     // One entry of 1 MiB, and rows that repeat it.
     let entry = "x".repeat(1 << 20);
     let column: ArrayRef = Arc::new(StringArray::from(vec![entry.as_str(); 4]));
-    let (shape, stored) = codec::encode(&column, Effort::Fast).expect("it encodes");
+    let (shape, stored) =
+        codec::encode(&column, Effort::Fast, codec::PARSED_LEVELS).expect("it encodes");
     assert_eq!(shape.encoding, 5);
     assert!(codec::decode(&utf8, &shape, &stored).is_ok());
     for value_bytes in [0, 1 << 20, (4 << 20) - 1, (4 << 20) + 1] {

@@ -29,7 +29,8 @@ fn from_hex(hex: &str) -> Vec<u8> {
 /// Checks that the column encodes to exactly these bytes, and that they decode to the column.
 fn pin(array: ArrayRef, hex: &str) {
     pin_reading(&array, hex);
-    let (shape, body) = codec::encode(&array, Effort::Fast).expect("it encodes");
+    let (shape, body) =
+        codec::encode(&array, Effort::Fast, codec::PARSED_LEVELS).expect("it encodes");
     let bytes = frame::wrap(Address::block(KEY, 1, 2), &shape, &body);
     assert_eq!(to_hex(&bytes), hex, "{}: {WRITTEN_IN_ANOTHER_WAY}", array.data_type());
 }
@@ -311,7 +312,7 @@ fn the_header_has_its_bytes() {
     let rows = weather(40);
     let csns: Vec<u64> = (1..=40).collect();
     let keys = ["location".to_owned()];
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys };
+    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: false };
     let encoded = encode_with(KEY, &rows, &csns, options).expect("it encodes");
     let hex = "\
          4854736702000001303132333435363738396162636465660700000000000000ffffffffffff\
@@ -336,4 +337,33 @@ fn the_header_has_its_bytes() {
     assert_eq!(to_hex(&body(&encoded.header)), new, "{WHAT_TO_DO}");
     let segment = Segment::open(KEY, &from_hex(hex)).expect(WHAT_TO_DO);
     assert_eq!(read(&segment, &encoded.extents).expect(WHAT_TO_DO), (rows, csns));
+}
+
+#[test]
+fn parsed_strings_have_their_bytes() {
+    use arrow::array::{BinaryArray, StringArray};
+    let texts = |text: fn(u8) -> String| {
+        Arc::new(StringArray::from_iter_values((0..64).map(text))) as ArrayRef
+    };
+    let columns = [
+        Arc::new(BinaryArray::from_iter_values((0..64).map(|row| [2, 200, row]))) as ArrayRef,
+        texts(|row| format!("-{row}.50")),
+        texts(|row| format!("01234567-89ab-cdef-fedc-ba98765432{row:02x}")),
+        texts(|row| format!(r#"{{"n": {row}, "ok": true}}"#)),
+    ];
+    let frames = [
+        "485473670200090030313233343536373839616263646566070000000000000001000000020000004000000000000000\
+         29000000c0000000020100000a000a000002000000000000000100001200120001ffc7ffffffffffff01000000000000\
+         00edd26b12897eccf5",
+        "485473670200090030313233343536373839616263646566070000000000000001000000020000004000000000000000\
+         2900000076010000020100000a000a00000200000000000000010000120012000132000000000000009cffffffffffff\
+         ffd691ad346d4ba089",
+        "4854736702000a0030313233343536373839616263646566070000000000000001000000020000004000000000000000\
+         1c000000000900000000efcdab89674523010001ff31547698badcfe010000000000000032077b2084e15c21",
+        "4854736702000b0030313233343536373839616263646566070000000000000001000000020000004000000000000000\
+         580000003605000002016e090000297629000100000a000a000000000000000000000100001200120001ffffffffffff\
+         ffff0100000000000000026f6b0500001c80021c01000000000004000000000000007472756500000000000000000000\
+         4121a1066cd38350",
+    ];
+    columns.into_iter().zip(frames).for_each(|(column, hex)| pin(column, hex));
 }

@@ -14,7 +14,7 @@ use crate::{
     ChunkSpec, Error,
     chunk::{Commit, FlushPlan},
     compact::check_in_use,
-    segment::{Effort, EncodeOptions, SEGMENT_ROWS_MAX, SegmentKey, batch_bytes},
+    segment::{Effort, SEGMENT_ROWS_MAX, SegmentKey, batch_bytes},
     store::{
         Inner,
         contain::contain,
@@ -104,7 +104,7 @@ fn stage_run(
         file.reserve(run.csns.len().div_ceil(SEGMENT_ROWS_MAX) as u64)
     };
     let name = SegmentKey { file: file.manifest().file, segment: first };
-    let how = EncodeOptions { effort: Effort::Fast, keys: &spec.order_columns };
+    let how = inner.encode_options(Effort::Fast, &spec.order_columns);
     let encoded = encode_run(spec.chunk, name, run, how)?;
     let _writing = lock(&inner.writing);
     inner.check_open()?;

@@ -1,7 +1,9 @@
-//! Lets the scan below `row_number() <= n` or `rank() <= n` return only the last or first rows of each series.
+//! Lets the scan below DISTINCT ON, `last()`, `max(time)`, `row_number() <= n` or `rank() <= n` return only the last or first rows of each series.
 //!
 //! A LATERAL subquery with a LIMIT has such a plan, too. If it has a bound on time, the window ranks the pairs of a join, and the scan
 //! returns the rows nearest to each bound.
+
+mod series_keys;
 
 use std::sync::Arc;
 
@@ -16,22 +18,20 @@ use datafusion::{
         window::StandardWindowExpr,
     },
     physical_plan::{
-        WindowExpr, filter::FilterExec, projection::ProjectionExec, repartition::RepartitionExec,
-        windows::WindowUDFExpr,
+        WindowExpr, aggregates::AggregateExec, filter::FilterExec, projection::ProjectionExec,
+        repartition::RepartitionExec, windows::WindowUDFExpr,
     },
 };
 use hypertide_distributed::{
-    AsofDirection, ChunkScanExec, KeyMatch, NearestRows, RemoteFragmentExec, Spread, is_countable,
+    AsofDirection, ChunkScanExec, KeyMatch, NearestRows, RemoteFragmentExec, Spread,
 };
-use hypertide_storage::{Latest, LatestBy};
+use hypertide_storage::Latest;
 
+use self::series_keys::{latest_by, latest_of_aggregate};
 use super::filter_and_project::can_travel;
 use crate::rules::{
     JoinParts, Plan,
-    column_source::{
-        before_projection, column_source, only_moves_rows, scan_of_rows, window_functions,
-        with_changed_scan,
-    },
+    column_source::{before_projection, only_moves_rows, window_functions, with_changed_scan},
     join_keys::JoinSides,
     join_parts::JoinComparison,
     with_inputs,
@@ -54,6 +54,15 @@ fn apply(plan: &Plan, is_local: bool) -> Result<Plan> {
             false => Arc::new(fragment.with_inner(inner, Spread::Any)),
         });
     }
+    let plan = &with_inputs(
+        plan,
+        plan.children().into_iter().map(|input| apply(input, is_local)).collect::<Result<_>>()?,
+    )?;
+    if let Some((scan, latest)) = plan.downcast_ref().and_then(latest_of_aggregate)
+        && can_travel(plan)?
+    {
+        return with_latest(plan, scan, &latest);
+    }
     let ranking = plan.downcast_ref::<FilterExec>().and_then(|filter| {
         split_conjunction(filter.predicate())
             .into_iter()
@@ -63,7 +72,7 @@ fn apply(plan: &Plan, is_local: bool) -> Result<Plan> {
         && can_travel(plan)?
     {
         if let Some((scan, latest)) = last_rows_of(&ranking) {
-            return with_changed_scan(plan, scan, &|spec| spec.latest = Some(latest.clone()));
+            return with_latest(plan, scan, &latest);
         }
         if let Some((join, bound, nearest)) = nearest_rows_of(&ranking).filter(|_| is_local) {
             let parts = JoinParts::of(join).expect("it is a join");
@@ -73,10 +82,28 @@ fn apply(plan: &Plan, is_local: bool) -> Result<Plan> {
             return with_replaced(plan, join, &with_inputs(join, sides.into())?);
         }
     }
-    with_inputs(
-        plan,
-        plan.children().into_iter().map(|input| apply(input, is_local)).collect::<Result<_>>()?,
-    )
+    Ok(Arc::clone(plan))
+}
+
+fn with_latest(plan: &Plan, scan: &ChunkScanExec, latest: &Latest) -> Result<Plan> {
+    let groups = plan.downcast_ref::<AggregateExec>().map(|own| own.group_expr().input_exprs());
+    let may_read_all =
+        groups.into_iter().flatten().any(|key| !key.is::<Column>()) || filters_scan(plan, scan);
+    with_changed_scan(plan, scan, &|spec| {
+        spec.latest = Some(latest.clone());
+        spec.may_read_all = may_read_all;
+    })
+}
+
+/// Returns true if a plan has a filter right above a scan.
+fn filters_scan(plan: &Plan, scan: &ChunkScanExec) -> bool {
+    let fragment = plan.downcast_ref().map(RemoteFragmentExec::inner);
+    plan.children().into_iter().chain(fragment).any(|input| {
+        match input.downcast_ref::<ChunkScanExec>() {
+            Some(own) => std::ptr::eq(own, scan) && plan.is::<FilterExec>(),
+            None => filters_scan(input, scan),
+        }
+    })
 }
 
 fn with_replaced(plan: &Plan, old: &Plan, new: &Plan) -> Result<Plan> {
@@ -163,19 +190,8 @@ fn column_of_join<'a>(expr: &PhysicalExprRef, plan: &'a Plan) -> Option<(&'a Pla
 fn last_rows_of<'a>(
     &BoundedRanking { function, input, rows }: &BoundedRanking<'a>,
 ) -> Option<(&'a ChunkScanExec, Latest)> {
-    let scan =
-        scan_of_rows(input, false).filter(|own| own.spec().gives_all() && own.plan().summaries)?;
     let by = function.order_by().first()?;
-    let time = column_source(&by.expr, input)?.column;
-    let keys = function.partition_by().iter().map(|key| {
-        // Equal floats may have different bits, such as 0 and -0.
-        Some(column_source(key, input)?.column)
-            .filter(|own| !own.column_type.to_arrow().is_floating())
-            .map(|own| own.name.clone())
-    });
-    let by = LatestBy { column: time.name.clone(), descending: by.options.descending, rows };
-    let fits = scan.spec().never_null(time) && is_countable(&time.column_type.to_arrow());
-    fits.then_some((scan, Latest { keys: keys.collect::<Option<_>>()?, by: Some(by) }))
+    latest_by(input, function.partition_by(), &by.expr, by.options.descending, rows)
 }
 
 /// Returns the function that numbers the rows, if it is the only one of its window, and the input of that window.

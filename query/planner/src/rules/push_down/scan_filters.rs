@@ -83,7 +83,7 @@ fn projected(mut spec: ScanSpec, kept: Option<&[usize]>) -> ScanSpec {
 }
 
 /// Converts one part of a conjunction into a term that is true for exactly the same rows.
-fn term_of(expr: &PhysicalExprRef, scan: &ChunkScanExec) -> Option<Term> {
+pub(super) fn term_of(expr: &PhysicalExprRef, scan: &ChunkScanExec) -> Option<Term> {
     let (operand, test) = test_of(expr, &scan.schema())?;
     let column = scan.spec().columns.get(operand.downcast_ref::<Column>()?.index())?;
     Some(Term { column: column.name.clone(), test })

@@ -18,6 +18,7 @@ use hypertide_distributed::{RemoteFragmentExec, Spread};
 
 use super::{
     filter_and_project::needs_access_node, fragment_below, gathered, on_one_node, scan_hints,
+    scan_order,
 };
 
 /// Moves a sort, merge or limit into the fragment below it, as far as possible.
@@ -69,7 +70,7 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     }
     let parts = fragment.inner().output_partitioning().partition_count();
     let input = match sort.fetch().filter(|_| fragment.summaries()) {
-        Some(fetch) => scan_hints::ordered(fragment.inner(), sort.expr(), fetch)?,
+        Some(fetch) => scan_order::ordered(fragment.inner(), sort.expr(), fetch)?,
         None => Arc::clone(fragment.inner()),
     };
     let sorted: Arc<dyn ExecutionPlan> = Arc::new(

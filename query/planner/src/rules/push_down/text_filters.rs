@@ -16,7 +16,7 @@ use datafusion::{
 use hypertide_distributed::{ChunkScanExec, ScanSpec, TextCondition, scanned_field};
 
 use super::scan_filters::with_remaining;
-use crate::rules::{Plan, column_source::has_window, prepare_expression};
+use crate::rules::{Plan, column_source::has_window, json_members::members_of, prepare_expression};
 
 /// Greatest number of conditions in a filter that is taken apart. A longer one has to remain a balanced tree.
 const CONDITIONS_MAX: usize = 16;
@@ -64,6 +64,6 @@ fn as_text_condition(part: &PhysicalExprRef, spec: &ScanSpec) -> Option<Result<T
         })?;
         let schema = Schema::new(vec![scanned_field(column)]);
         let condition = prepare_expression(&alone.data, &schema)?.data;
-        Ok(TextCondition { column: column.clone(), condition })
+        Ok(TextCondition { column: column.clone(), condition, members: members_of(part) })
     })
 }

@@ -7,15 +7,41 @@
 
 use std::collections::BTreeSet;
 
-use sqlparser::ast::{BinaryOperator, Expr, Ident, JoinConstraint};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, Join, JoinConstraint, TableFactor};
 
-use super::filter;
+use super::{filter, join::join_kind};
 use crate::{
     Error,
     binder::tree::{Comparison, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey},
     parser::ASOF_MARK,
     pg_types::pg_type::PgType,
 };
+
+pub(super) const ALIAS_WARNING: &str =
+    "ASOF is the alias of a table here; for an ASOF JOIN, give that table an alias before the word";
+
+/// Returns true if the word ASOF before a join is an alias that its condition does not use.
+pub(super) fn may_mean_asof(table: &TableFactor, join: &Join) -> bool {
+    use TableFactor::{Derived, Function, NestedJoin, Table, UNNEST};
+    let (Table { alias, .. }
+    | Derived { alias, .. }
+    | Function { alias, .. }
+    | NestedJoin { alias, .. }
+    | UNNEST { alias, .. }) = table
+    else {
+        return false;
+    };
+    alias.as_ref().is_some_and(|own| {
+        !own.explicit
+            && own.name.quote_style.is_none()
+            && own.name.value.eq_ignore_ascii_case("asof")
+    }) && match join_kind(&join.join_operator) {
+        Ok((_, JoinConstraint::On(condition))) => {
+            !condition.to_string().to_ascii_lowercase().contains("asof.")
+        }
+        other => matches!(other, Ok((_, JoinConstraint::Using(_)))),
+    }
+}
 
 /// Returns the condition of an ASOF JOIN without its mark; `None` for another join.
 pub(in crate::binder) fn asof_constraint(constraint: &JoinConstraint) -> Option<JoinConstraint> {

@@ -80,6 +80,9 @@ impl Binder<'_> {
     fn bind_joined(&mut self, item: &TableWithJoins) -> Bound<Source> {
         let TableWithJoins { relation, joins } = item;
         let mut source = self.nested(|binder| binder.bind_factor(relation))?;
+        if joins.first().is_some_and(|join| super::asof_join::may_mean_asof(relation, join)) {
+            self.schema.warn(super::asof_join::ALIAS_WARNING.to_owned());
+        }
         for join in joins {
             source = self.bind_join(source, join)?;
         }

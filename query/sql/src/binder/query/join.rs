@@ -319,7 +319,7 @@ fn put_on(relation: Relation, base: Relation) -> Relation {
 }
 
 /// Returns kind and condition of a join.
-fn join_kind(operator: &JoinOperator) -> Bound<(JoinKind, &JoinConstraint)> {
+pub(super) fn join_kind(operator: &JoinOperator) -> Bound<(JoinKind, &JoinConstraint)> {
     let (kind, constraint) = match operator {
         JoinOperator::CrossJoin(JoinConstraint::None) => {
             return Ok((JoinKind::Inner, &JoinConstraint::None));

@@ -7,7 +7,7 @@ use arrow::{array::ArrayRef, datatypes::DataType};
 use super::{fold::wrong_arguments, group_states::GroupStates};
 use crate::{
     Error,
-    functions::{Output as _, Value as _},
+    functions::{Output as _, Value as _, number::values::NumericArray},
     pg_types::numeric::{Numeric, ShortNumeric},
 };
 
@@ -36,6 +36,22 @@ impl LeadingNumeric {
 impl NumericExtremes {
     pub(super) const LEAST: Self = Self { losing: Ordering::Greater, leaders: Vec::new() };
     pub(super) const GREATEST: Self = Self { losing: Ordering::Less, leaders: Vec::new() };
+
+    #[inline]
+    fn offer(&mut self, values: &NumericArray<'_>, row: usize, group: usize) {
+        let leader = self.leaders.get_mut(group).expect("groups are numbered below their count");
+        let short = values.short(row);
+        let long = || Numeric::value(values, row, false);
+        let order = match (short, &*leader) {
+            (Some(own), Some(LeadingNumeric::Short(known))) => own.compare(*known),
+            _ => None,
+        };
+        if order.or_else(|| Some(long().cmp(&leader.as_ref()?.to_numeric()))) != Some(self.losing) {
+            *leader = Some(
+                short.map_or_else(|| LeadingNumeric::Long(Box::new(long())), LeadingNumeric::Short),
+            );
+        }
+    }
 }
 
 impl GroupStates for NumericExtremes {
@@ -51,30 +67,33 @@ impl GroupStates for NumericExtremes {
         self.leaders.resize(count, None);
     }
 
+    #[expect(clippy::indexing_slicing, reason = "groups are numbered below their count")]
     fn update(&mut self, arguments: &[ArrayRef], groups: &[usize]) -> Result<(), Error> {
         let column = arguments.first().ok_or_else(wrong_arguments)?;
         let values = Numeric::open(column).ok_or_else(wrong_arguments)?;
         let nulls = column.nulls();
-        for (row, group) in
-            groups.iter().enumerate().filter(|(row, _)| nulls.is_none_or(|own| own.is_valid(*row)))
-        {
-            let leader =
-                self.leaders.get_mut(*group).expect("groups are numbered below their count");
-            let short = values.short(row);
-            let long = || Numeric::value(&values, row, false);
-            let order = match (short, &*leader) {
-                (Some(own), Some(LeadingNumeric::Short(known))) => own.compare(*known),
-                _ => None,
-            };
-            if order.or_else(|| Some(long().cmp(&leader.as_ref()?.to_numeric())))
-                != Some(self.losing)
-            {
-                *leader =
-                    Some(short.map_or_else(
-                        || LeadingNumeric::Long(Box::new(long())),
-                        LeadingNumeric::Short,
-                    ));
+        let rows = groups
+            .iter()
+            .copied()
+            .enumerate()
+            .filter(|(row, _)| nulls.is_none_or(|own| own.is_valid(*row)));
+        match values {
+            // With few groups, the extremes of the batch come first. Inverting all bits reverses the order.
+            NumericArray::Scaled(scaled) if self.leaders.len() <= groups.len() => {
+                let (numbers, flip) = (&**scaled.values(), -i64::from(self.losing.is_gt()));
+                let mut best = vec![(i64::MIN, None); self.leaders.len()];
+                for (row, group) in rows {
+                    if numbers[row] ^ flip >= best[group].0 {
+                        best[group] = (numbers[row] ^ flip, Some(row));
+                    }
+                }
+                let rows = best
+                    .into_iter()
+                    .enumerate()
+                    .filter_map(|(group, (_, row))| Some((row?, group)));
+                rows.for_each(|(row, group)| self.offer(&values, row, group));
             }
+            _ => rows.for_each(|(row, group)| self.offer(&values, row, group)),
         }
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! Casts among dates, times, timestamps and intervals, and to their declared precision.
 
-use arrow::{array::ArrayRef, datatypes::Int64Type};
+use arrow::{
+    array::ArrayRef,
+    datatypes::{Int32Type, Int64Type},
+};
 
 use super::values::{
     date_of_timestamp, instant_of, is_infinite, is_infinite_date, local_of, session_zone,
@@ -31,7 +34,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("timestamptz_date", |args| {
         let times = args.reader::<i64>(0)?;
         let mut zone = zone_of(args)?;
-        args.each_row(&mut |row| Ok(date_of_timestamp(local_of(times.value(row), &mut zone)?)))
+        // The moments at which the last date holds.
+        let (mut date, mut day) = (0, 0..0);
+        args.relabeled(args.each_number::<Int32Type>(|row| {
+            let time = times.value(row);
+            if !day.contains(&time) {
+                let local = local_of(time, &mut zone)?;
+                date = date_of_timestamp(local);
+                day = time_of_day(local).map_or(0..0, |since| {
+                    let (span, midnight) = (zone.span_at(time), time - since);
+                    span.start.max(midnight)..span.end.min(midnight.saturating_add(DAY_MICROS))
+                });
+            }
+            Ok(date)
+        })?)
     })
     .zoned(),
     Function::new("timestamp_timestamptz", |args| convert(args, instant_of)).zoned(),

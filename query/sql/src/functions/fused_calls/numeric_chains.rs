@@ -13,11 +13,11 @@ use datafusion::{
     logical_expr::{Operator, ScalarUDF},
     physical_expr::{
         PhysicalExprRef, ScalarFunctionExpr,
-        expressions::{BinaryExpr, Literal, lit},
+        expressions::{BinaryExpr, IsNotNullExpr, IsNullExpr, Literal, lit},
     },
 };
 
-use super::{FusedCalls, FusedStep};
+use super::{FusedCalls, FusedStep, numeric_choice::NumericChoice, short_operand::short_operand};
 use crate::{
     functions::{find_function, kernel_udf, udf::kernel_of},
     pg_types::numeric::Numeric,
@@ -31,8 +31,14 @@ pub fn fuse_numeric_calls(expr: PhysicalExprRef) -> Result<Transformed<PhysicalE
     expr.transform_down(|part| {
         let part =
             unkeyed_comparison(&part).map_or_else(|| Transformed::no(part), Transformed::yes);
-        let is_chain =
-            |call: &&ScalarFunctionExpr| call.args().iter().any(|own| link(own).is_some());
+        if (part.data.is::<IsNullExpr>() || part.data.is::<IsNotNullExpr>())
+            && let Some(operand) = part.data.children().into_iter().find_map(short_operand)
+        {
+            return part.data.with_new_children(vec![operand]).map(Transformed::yes);
+        }
+        let is_chain = |call: &&ScalarFunctionExpr| {
+            call.args().iter().any(|own| link(own).is_some() || NumericChoice::of(own).is_some())
+        };
         let Some(call) = short_call(&part.data).filter(is_chain) else { return Ok(part) };
         let (mut steps, mut arguments) = (Vec::new(), Vec::new());
         add_steps(call, &mut steps, &mut arguments);
@@ -72,7 +78,11 @@ fn add_steps(
             Some(inner) => add_steps(inner, steps, arguments),
             None => {
                 steps.push(FusedStep::Argument);
-                arguments.push(Arc::clone(operand));
+                arguments.push(
+                    NumericChoice::of(operand)
+                        .and_then(|_| short_operand(operand))
+                        .unwrap_or_else(|| Arc::clone(operand)),
+                );
             }
         }
     }

@@ -12,7 +12,7 @@ use datafusion::{
     physical_expr::{PhysicalExpr, PhysicalExprRef, ScalarFunctionExpr},
 };
 
-use super::{FusedCalls, numeric_chains::OPTIONS};
+use super::{FusedCalls, numeric_chains::OPTIONS, numeric_choice::NumericChoice};
 use crate::functions::{number::short_columns::SHORT_FORM, udf::kernel_of};
 
 /// Returns an expression for the value of a call, or for the numeric whose key it is; `None` unless a short kernel computes that.
@@ -20,10 +20,13 @@ use crate::functions::{number::short_columns::SHORT_FORM, udf::kernel_of};
 /// Its arrays have whichever form is the cheapest, in spite of its declared type. Equal elements of one array are equal numerics.
 #[must_use]
 pub fn short_operand(expr: &PhysicalExprRef) -> Option<PhysicalExprRef> {
+    if NumericChoice::of(expr).is_some() {
+        return Some(Arc::new(ShortOperand([Arc::clone(expr)])));
+    }
     let call = expr.downcast_ref::<ScalarFunctionExpr>()?;
     let last =
         kernel_of(call.fun()).or_else(|| FusedCalls::of(call.fun())?.steps.last()?.function())?;
-    let is_numeric = matches!(call.return_type(), DataType::LargeBinary | DataType::Binary);
+    let is_numeric = *call.return_type() == DataType::LargeBinary || last.name == "numeric_key";
     (last.short.is_some() && is_numeric).then(|| Arc::new(ShortOperand([Arc::clone(expr)])) as _)
 }
 
@@ -42,6 +45,11 @@ impl PhysicalExpr for ShortOperand {
     }
 
     fn evaluate(&self, rows: &RecordBatch) -> Result<ColumnarValue> {
+        if let Some(choice) = NumericChoice::of(&self.0[0]) {
+            return choice
+                .compute(rows)
+                .map_or_else(|| self.0[0].evaluate(rows), |values| Ok(values.into()));
+        }
         let Some(call) = self.0[0].downcast_ref::<ScalarFunctionExpr>() else {
             return self.0[0].evaluate(rows);
         };

@@ -18,6 +18,7 @@ use crate::{
     functions::{
         Arguments, Function,
         call::{KernelCalls, TypedExpr},
+        number::short_columns::SHORT_FORM,
     },
     pg_types::{
         catalog::{catalog, length_cast},
@@ -29,7 +30,9 @@ use crate::{
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("to_text", write_values).zoned().typed(),
-    Function::new("relabel", |args| relabeled(&args.array(0)?, args.result_type())),
+    Function::new("relabel", |args| relabeled(&args.array(0)?, args.result_type())).short(|args| {
+        (*args.result_type() == SHORT_FORM).then(|| args.scaled_unary(Some, Some))?
+    }),
 ];
 
 /// Returns the text of a value, as the output function of its type writes it.
@@ -115,8 +118,9 @@ pub fn relabeled(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, Error>
         (DataType::UInt32, DataType::Int32) => {
             Arc::new(array.as_primitive::<UInt32Type>().unary::<_, Int32Type>(u32::cast_signed))
         }
+        (DataType::Null, &SHORT_FORM) => cast(array, &DataType::LargeBinary)?,
         (
-            DataType::Decimal128(..) | DataType::LargeBinary,
+            DataType::Decimal64(..) | DataType::Decimal128(..) | DataType::LargeBinary,
             DataType::Decimal128(..) | DataType::LargeBinary,
         ) => {
             let column = vec![(Arc::clone(array), false)];

@@ -95,7 +95,8 @@ fn narrow(args: &Arguments, type_name: &str) -> Result<ArrayRef, Error> {
 /// Rounds to an integer, halves to the even one.
 pub(super) fn float_to_integer<T: SqlInteger>(value: f64) -> Result<T, Error> {
     let rounded = value.round_ties_even();
-    let integer = if rounded.is_nan() { None } else { T::try_from(rounded as i128).ok() };
+    let fits = (i64::MIN as f64..-(i64::MIN as f64)).contains(&rounded);
+    let integer = T::try_from(i128::from(rounded as i64)).ok().filter(|_| fits);
     integer.ok_or_else(|| out_of_range(T::NAME))
 }
 

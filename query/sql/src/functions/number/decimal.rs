@@ -28,15 +28,19 @@ pub(super) const ARITHMETIC: &[Function] = &[
         args.binary(|a: Numeric, b: Numeric| a.div_trunc(&b))
     }),
     Function::new("numeric_power", |args| args.binary(|a: Numeric, b: Numeric| a.power(&b))),
-    Function::new("numeric_uminus", |args| args.unary(|value: Numeric| Ok(value.neg())))
-        .short(|args| args.short_unary(|value| Some(value.negated()))),
+    Function::new("numeric_uminus", |args| args.unary(|value: Numeric| Ok(value.neg()))).short(
+        |args| {
+            args.scaled_unary(|all| all.map(i64::overflowing_neg), |value| Some(value.negated()))
+        },
+    ),
     Function::new("numeric_uplus", |args| args.unary(|value: Numeric| Ok(value))),
     Function::new("numeric_inc", |args| args.unary(|value: Numeric| value.add(&Numeric::ONE))),
 ];
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("numeric_abs", |args| args.unary(|value: Numeric| Ok(value.abs())))
-        .short(|args| args.short_unary(|value| Some(value.abs()))),
+    Function::new("numeric_abs", |args| args.unary(|value: Numeric| Ok(value.abs()))).short(
+        |args| args.scaled_unary(|all| all.map(i64::overflowing_abs), |value| Some(value.abs())),
+    ),
     Function::new("numeric_sign", |args| args.unary(|value: Numeric| Ok(value.signum()))),
     Function::new("numeric_ceil", |args| args.unary(|value: Numeric| value.ceil()))
         .short(|args| args.short_unary(|value| Some(value.negated().floor()?.negated()))),

@@ -62,15 +62,20 @@ impl ScaledColumn {
     pub(super) fn of_stored(stored: &BinaryArray) -> Option<Self> {
         let scale =
             *stored.iter().flatten().next()?.first().filter(|own| u32::from(**own) <= SCALE_MAX)?;
-        let values = stored.iter().map(|bytes| match bytes {
-            Some([own, first, rest @ ..]) => {
-                let number = rest.iter().fold(first.cast_signed().into(), |number: i64, byte| {
-                    number << u8::BITS | i64::from(*byte)
-                });
-                (number, *own != scale || rest.len() >= size_of::<i64>())
-            }
-            other => (0, other.is_some()),
-        });
+        let (first, last) = (*stored.value_offsets().first()?, *stored.value_offsets().last()?);
+        let padded = [stored.value_data().get(first as usize..last as usize)?, &[0; 9]].concat();
+        let values =
+            stored.value_offsets().array_windows().enumerate().map(|(row, [start, end])| {
+                match (
+                    padded.get((start - first) as usize..).and_then(<[u8]>::first_chunk::<9>),
+                    end - start,
+                ) {
+                    (Some([own, word @ ..]), length @ 2..=9) if *own == scale => {
+                        (i64::from_be_bytes(*word) >> (8 * (9 - length)), false)
+                    }
+                    _ => (0, stored.is_valid(row)),
+                }
+            });
         Some(Self { values: without_overflow(values)?, scale: scale.into() })
     }
 
@@ -118,6 +123,10 @@ impl ScaledColumn {
         let scale = self.scale.max(divisor.scale);
         let [divisor] = *divisor.round(scale)?.values else { return None };
         self.round(scale)?.quotients(divisor, 0, |_| 0)
+    }
+
+    pub(super) fn map(self, operator: impl Fn(i64) -> (i64, bool)) -> Option<Self> {
+        Some(Self { values: without_overflow(self.values.iter().copied().map(operator))?, ..self })
     }
 
     pub(super) fn floor(self) -> Option<Self> {
@@ -182,7 +191,7 @@ fn without_overflow(results: impl Iterator<Item = (i64, bool)>) -> Option<Scalar
 
 impl Arguments {
     /// Computes a function of the first argument, by the first of two ways that can.
-    pub(super) fn scaled_unary(
+    pub(in crate::functions) fn scaled_unary(
         &self,
         scaled: impl Fn(ScaledColumn) -> Option<ScaledColumn>,
         short: impl Fn(ShortNumeric) -> Option<ShortNumeric>,
@@ -216,7 +225,7 @@ impl Arguments {
         Some(Arc::new(BooleanArray::new(passed, self.nulls())))
     }
 
-    fn scaled(&self, at: usize) -> Option<ScaledColumn> {
+    pub(super) fn scaled(&self, at: usize) -> Option<ScaledColumn> {
         ScaledColumn::of(self.datum(at).ok().filter(|_| self.rows() > 1)?.get().0)
     }
 

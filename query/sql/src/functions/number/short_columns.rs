@@ -7,7 +7,7 @@ use arrow::{
         Array, ArrayRef, ArrowPrimitiveType, AsArray as _, BooleanArray, Decimal128Array,
         GenericBinaryArray, OffsetSizeTrait, PrimitiveArray,
     },
-    buffer::{NullBuffer, OffsetBuffer, ScalarBuffer},
+    buffer::{BooleanBuffer, NullBuffer, OffsetBuffer, ScalarBuffer},
     datatypes::{DataType, Decimal128Type, Float64Type, Int16Type, Int32Type, Int64Type},
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
@@ -47,13 +47,8 @@ impl ShortColumn {
             }
             DataType::Decimal64(..) => {
                 let ScaledColumn { values, scale } = ScaledColumn::of(array)?;
-                all_present(
-                    values
-                        .iter()
-                        .map(|value| Some(ShortNumeric::new((*value).into(), scale)?.to_bits())),
-                    None,
-                )?
-                .into()
+                let zero = ShortNumeric::new(0, scale)?.to_bits();
+                values.iter().map(|value| ShortNumeric::from(*value).to_bits() | zero).collect()
             }
             DataType::Int16 => integers::<Int16Type>(array),
             DataType::Int32 => integers::<Int32Type>(array),
@@ -106,6 +101,31 @@ impl Arguments {
         }
         let values = all_present((0..self.rows()).map(value), nulls.as_ref())?;
         R::array(values, nulls, self.result_type())
+    }
+
+    /// Returns the first of two numerics where a bit is set and the second elsewhere, in the short form and with these NULLs.
+    #[expect(clippy::indexing_slicing, reason = "each row has a value")]
+    pub(in crate::functions) fn short_choice(
+        &self,
+        takes_first: &BooleanBuffer,
+        nulls: NullBuffer,
+    ) -> Option<ArrayRef> {
+        let nulls = Some(nulls).filter(|own| own.null_count() > 0);
+        let places = (0..self.rows()).map(|row| (usize::from(takes_first.value(row)), row));
+        if let Some((first, second)) =
+            self.scaled(0).zip(self.scaled(1)).filter(|(a, b)| a.scale == b.scale)
+        {
+            let sides = [&*second.values, &*first.values];
+            let values =
+                places.map(|(side, row)| sides[side][row.min(sides[side].len() - 1)]).collect();
+            return Some(ScaledColumn { values, scale: first.scale }.into_array(nulls));
+        }
+        let sides = [ShortColumn::of(self, 1)?, ShortColumn::of(self, 0)?];
+        ShortNumeric::array(
+            places.map(|(side, row)| sides[side].value(row)).collect(),
+            nulls,
+            &SHORT_FORM,
+        )
     }
 
     /// Computes a function of one numeric or integer.

@@ -1,14 +1,42 @@
 //! Upper and lower case.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
-use super::{super::Function, character_class::is_alphanumeric};
+use arrow::{
+    array::{Array as _, ArrayRef, AsArray as _, StringArray},
+    buffer::OffsetBuffer,
+};
+
+use super::{
+    super::{Arguments, Function},
+    character_class::is_alphanumeric,
+};
+use crate::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("lower", |args| args.unary(|text| Ok(lower(text)))),
-    Function::new("upper", |args| args.unary(|text| Ok(upper(text)))),
+    Function::new("lower", lower_all),
+    Function::new("upper", |args| {
+        map_ascii(&args.array(0)?, <[u8]>::to_ascii_uppercase)
+            .map_or_else(|| args.unary(|text| Ok(upper(text))), Ok)
+    }),
     Function::new("initcap", |args| args.unary(|text| Ok(capitalize(text)))),
 ];
+
+fn lower_all(args: &Arguments) -> Result<ArrayRef, Error> {
+    map_ascii(&args.array(0)?, <[u8]>::to_ascii_lowercase)
+        .map_or_else(|| args.unary(|text| Ok(lower(text))), Ok)
+}
+
+/// Changes the letters of all texts at once; `None` unless they are ASCII.
+pub(super) fn map_ascii(texts: &ArrayRef, change: fn(&[u8]) -> Vec<u8>) -> Option<ArrayRef> {
+    let texts = texts.as_string_opt::<i32>()?;
+    let ends = texts.value_offsets();
+    let (first, last) = (*ends.first()?, *ends.last()?);
+    let bytes =
+        texts.value_data().get(first as usize..last as usize).filter(|own| own.is_ascii())?;
+    let ends = OffsetBuffer::new(ends.iter().map(|end| end - first).collect());
+    Some(Arc::new(StringArray::new(ends, change(bytes).into(), texts.nulls().cloned())))
+}
 
 /// Returns the lower case of a letter; other characters stay.
 pub(super) fn lower_character(character: char) -> char {

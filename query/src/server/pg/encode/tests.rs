@@ -179,3 +179,21 @@ fn wrong_values_are_errors_and_not_panics() {
     let void: ArrayRef = Arc::new(NullArray::new(1));
     assert_eq!(first(PgType::VOID.field("x", DataType::Null), void), Some(Vec::new()));
 }
+
+#[tokio::test]
+async fn the_parts_of_a_large_batch_give_its_rows_in_order() {
+    let numbers: ArrayRef =
+        Arc::new(Int32Array::from_iter((0..20_001).map(|n| (n % 7 > 0).then_some(n))));
+    let texts: ArrayRef = Arc::new(StringArray::new_repeated("x".repeat(300), numbers.len()));
+    let batch = RecordBatch::try_from_iter([("n", numbers), ("t", texts)]).unwrap();
+    let types = [PgType::INT4, PgType::TEXT].map(|own| (own, Format::Text));
+    let parts = Rows::in_parts(&batch, &types, TextStyle::default()).await.unwrap();
+    assert_eq!(parts.len(), cores().min(2));
+    let [found, expected] =
+        [parts, [Rows::new(&batch, &types, TextStyle::default()).unwrap()].into()].map(|parts| {
+            let mut out = Vec::new();
+            parts.into_iter().for_each(|mut rows| while rows.write_next(&mut out) {});
+            out
+        });
+    assert!(found == expected);
+}

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::Error;
 
-const BLANKS: [char; 4] = [' ', '\t', '\n', '\r'];
+/// Length up to which a plain loop finds the end of a string sooner than a vector search.
+const SHORT_STRING_BYTES: usize = 24;
 
 /// Kind of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ impl<'a> JsonSlice<'a> {
     /// Returns the value of a text that [`super::check`] or [`super::canonical()`] accepts.
     #[must_use]
     pub fn new(text: &'a str) -> Self {
-        Self(text.trim_matches(BLANKS))
+        Self(text.trim_ascii())
     }
 
     /// Returns the text as it stands.
@@ -105,7 +106,7 @@ impl<'a> JsonSlice<'a> {
     pub fn member(self, key: &str, canonical: bool) -> Result<Option<Self>, Error> {
         let mut found = None;
         for (raw, value) in self.members() {
-            let order = match raw.contains('\\') {
+            let order = match raw.bytes().any(|byte| byte == b'\\') {
                 true => compare_keys(&decode_string(raw)?, key),
                 false => compare_keys(unquoted(raw), key),
             };
@@ -163,14 +164,12 @@ impl<'a> Iterator for JsonMembers<'a> {
     type Item = (&'a str, JsonSlice<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let text = self.rest.trim_start_matches(BLANKS).trim_start_matches(',');
-        let text = text.trim_start_matches(BLANKS);
+        let text = skip_separator(self.rest);
         if !text.starts_with('"') {
             return None;
         }
         let (key, rest) = text.split_at(value_length(text));
-        let value = rest.trim_start_matches(BLANKS).trim_start_matches(':');
-        let value = value.trim_start_matches(BLANKS);
+        let value = skip_separator(rest);
         let (value, rest) = value.split_at(value_length(value));
         self.rest = rest;
         Some((key, JsonSlice(value)))
@@ -187,8 +186,7 @@ impl<'a> Iterator for JsonElements<'a> {
     type Item = JsonSlice<'a>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let text = self.rest.trim_start_matches(BLANKS).trim_start_matches(',');
-        let text = text.trim_start_matches(BLANKS);
+        let text = skip_separator(self.rest);
         if text.is_empty() || text.starts_with(']') {
             return None;
         }
@@ -207,18 +205,29 @@ pub fn decode_string(raw: &str) -> Result<Cow<'_, str>, Error> {
     }
 }
 
+fn skip_separator(text: &str) -> &str {
+    text.split_at(text.bytes().take_while(|byte| matches!(byte, b',' | b':' | ..=b' ')).count()).1
+}
+
 /// Returns the length of the value that a text starts with.
 fn value_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     match bytes.first() {
         Some(b'"') => string_length(bytes),
         Some(b'{' | b'[') => container_length(bytes),
-        _ => text.find([',', '}', ']', ' ', '\t', '\n', '\r']).unwrap_or(text.len()),
+        _ => bytes
+            .iter()
+            .position(|byte| matches!(byte, b',' | b'}' | b']' | ..=b' '))
+            .unwrap_or(text.len()),
     }
 }
 
 fn string_length(bytes: &[u8]) -> usize {
-    let mut at = 1;
+    let short = bytes.iter().skip(1).take(SHORT_STRING_BYTES);
+    let mut at = 1 + short.take_while(|byte| !matches!(byte, b'"' | b'\\')).count();
+    if bytes.get(at) == Some(&b'"') {
+        return at + 1;
+    }
     while let Some(rest) = bytes.get(at..) {
         match memchr::memchr2(b'"', b'\\', rest) {
             Some(found) if rest.get(found) == Some(&b'\\') => at += found + 2,

@@ -78,7 +78,7 @@ impl<'a> PlanReader<'a> {
 
     fn read_step(&mut self, plan: &Arc<dyn ExecutionPlan>, shown: ShownFigures) -> DescribedStep {
         // These do the work of the operator below them.
-        if let ("MovingSumsExec" | "RangeJoinExec", [described]) =
+        if let ("MovingSumsExec" | "RangeJoinExec" | "SeriesSortExec", [described]) =
             (plan.name(), &plan.children()[..])
         {
             let (mut node, columns) = self.read(described, shown);

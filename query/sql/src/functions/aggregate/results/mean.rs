@@ -3,7 +3,7 @@
 use arrow::{
     array::{Array, ArrayRef, AsArray},
     compute::{cast, kernels::numeric::div},
-    datatypes::DataType,
+    datatypes::{DataType, Float64Type},
 };
 
 use super::super::float_moments::read_state;
@@ -19,6 +19,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     Function::new("average_float8", |args| {
         let sums = cast(&args.array(0)?, &DataType::Float64)?;
+        // PostgreSQL adds the values to 0, so that this sum is never -0.
+        let sums = sums.as_primitive::<Float64Type>().unary::<_, Float64Type>(|sum| sum + 0.0);
         Ok(div(&sums, &cast(&args.array(1)?, &DataType::Float64)?)?)
     }),
     Function::new("average_interval", |args| {

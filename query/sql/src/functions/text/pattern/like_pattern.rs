@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray as _, BooleanArray};
+use arrow::{
+    array::{Array as _, ArrayRef, AsArray as _, BooleanArray},
+    buffer::BooleanBuffer,
+};
 use memchr::{memchr, memmem};
 
 use super::{
     super::{
-        super::{Arguments, Function, Value, arguments::checked},
-        letter_case::lower,
+        super::{Arguments, Function, Value},
+        letter_case::{lower, map_ascii},
     },
     compiled::CompiledPatterns,
 };
@@ -43,18 +46,41 @@ pub(in crate::functions::text) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Compares texts with patterns. If all rows have one pattern of a usual form, the loop has nothing to check.
 fn like_text(args: &Arguments, negated: bool) -> Result<ArrayRef, Error> {
     let texts = args.array(0)?;
+    let outcomes = constant_pattern(args)?.and_then(|pattern| match_all(&texts, pattern, negated));
+    outcomes.map_or_else(|| like::<&str>(args, negated), Ok)
+}
+
+fn constant_pattern(args: &Arguments) -> Result<Option<&str>, Error> {
     let pattern = args.reader::<Option<&str>>(1)?;
-    let pattern = args.is_constant(1).then(|| pattern.value(0)).flatten();
-    let pattern = pattern.map(|pattern| LikePattern::new(pattern.as_bytes(), true));
-    let pattern = pattern.filter(|pattern| !matches!(pattern, LikePattern::General { .. }));
-    let Some((pattern, texts)) = pattern.zip(texts.as_string_opt::<i32>()) else {
-        return like::<&str>(args, negated);
-    };
-    let compare = |text: &str| pattern.matches(text.as_bytes()).is_ok_and(|yes| yes != negated);
-    checked(Arc::new(BooleanArray::from_unary(texts, compare)), args.result_type())
+    Ok(args.is_constant(1).then(|| pattern.value(0)).flatten())
+}
+
+/// Compares all texts with one pattern; `None` if a comparison could fail.
+///
+/// The bytes of all texts are searched at once for the longest word of the pattern, which skips the texts that lack it.
+#[expect(clippy::indexing_slicing, reason = "the offsets of an array lie within its bytes")]
+fn match_all(texts: &ArrayRef, pattern: &str, negated: bool) -> Option<ArrayRef> {
+    let texts = texts.as_string_opt::<i32>().filter(|_| !pattern.ends_with('\\'))?;
+    let compiled = LikePattern::new(pattern.as_bytes(), true);
+    let is_searched = matches!(compiled, LikePattern::Part(_) | LikePattern::General { .. });
+    let word = pattern
+        .split(['%', '_', '\\'])
+        .max_by_key(|word| word.len())
+        .filter(|_| is_searched)
+        .map(memmem::Finder::new);
+    let ends = texts.value_offsets();
+    let bytes = &texts.value_data()[..*ends.last()? as usize];
+    let mut found = None;
+    let passed = BooleanBuffer::collect_bool(texts.len(), |row| {
+        let own = ends[row] as usize..ends[row + 1] as usize;
+        if let Some(word) = word.as_ref().filter(|_| found < Some(own.start)) {
+            found = Some(word.find(&bytes[own.start..]).map_or(usize::MAX, |at| own.start + at));
+        }
+        (found <= Some(own.end) && compiled.matches(&bytes[own]).is_ok_and(|yes| yes)) != negated
+    });
+    Some(Arc::new(BooleanArray::new(passed, texts.nulls().cloned())))
 }
 
 /// Compares texts or byte strings with patterns.
@@ -74,6 +100,12 @@ fn like<'a, T: Value<'a> + Elements + Copy + PartialEq>(
 
 /// Compares texts with patterns, both in lower case.
 fn like_in_any_case(args: &Arguments, negated: bool) -> Result<ArrayRef, Error> {
+    if let Some(pattern) = constant_pattern(args)?
+        && let Some(texts) = map_ascii(&args.array(0)?, <[u8]>::to_ascii_lowercase)
+        && let Some(outcomes) = match_all(&texts, &lower(pattern), negated)
+    {
+        return Ok(outcomes);
+    }
     let text = args.reader::<&str>(0)?;
     let pattern = args.reader::<&str>(1)?;
     let mut patterns = CompiledPatterns::new();
@@ -282,5 +314,31 @@ pub(super) fn escape_character(escape: &str) -> Result<Option<char>, Error> {
     match (characters.next(), characters.next()) {
         (first, None) => Ok(first),
         _ => Err(invalid_escape()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::{array::StringArray, datatypes::DataType};
+    use proptest::{collection::vec, option, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2000))]
+
+        #[test]
+        fn a_constant_pattern_matches_as_one_for_each_row(
+            texts in vec(option::of("[abA]{0,4}|[ab%\\\\Ä]{0,3}"), 5), pattern in "%?[abB%_\\\\ä]{0,3}%?", negated: bool,
+        ) {
+            let texts: ArrayRef = Arc::new(StringArray::from(texts).slice(1, 3));
+            let [constant, each] = [1, 3].map(|rows| {
+                let patterns = Arc::new(StringArray::new_repeated(&pattern, rows));
+                Arguments::new(vec![(Arc::clone(&texts), false), (patterns, rows == 1)], 3, false, DataType::Boolean).unwrap()
+            });
+            for kernel in [like_text, like_in_any_case] {
+                prop_assert_eq!(kernel(&constant, negated), kernel(&each, negated));
+            }
+        }
     }
 }

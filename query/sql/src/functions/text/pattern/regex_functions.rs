@@ -84,7 +84,7 @@ struct Patterns<'a> {
     /// Flags without an argument for them.
     fixed_flags: &'static str,
     compile: Compile,
-    compiled: CompiledPatterns<(&'a str, &'a str), Pattern>,
+    compiled: CompiledPatterns<(&'a str, Option<&'a str>), Pattern>,
 }
 
 impl<'a> Patterns<'a> {
@@ -105,9 +105,10 @@ impl<'a> Patterns<'a> {
 
     /// Returns the compiled pattern of a row.
     fn get(&mut self, row: usize) -> Result<&mut Pattern, Error> {
-        let flags = self.flags.as_ref().map_or(self.fixed_flags, |flags| flags.value(row));
+        let flags = self.flags.as_ref().map(|flags| flags.value(row));
         let key = (self.pattern.value(row), flags);
-        self.compiled.get(key, |(pattern, flags)| (self.compile)(pattern, flags))
+        self.compiled
+            .get(key, |(pattern, flags)| (self.compile)(pattern, flags.unwrap_or(self.fixed_flags)))
     }
 }
 

@@ -5,8 +5,8 @@
 //! | `ASOF LEFT JOIN t ON c` | `LEFT JOIN t ON "ASOF JOIN" AND c` |
 //! | `ASOF JOIN t USING (a, b)` | `JOIN t USING ("ASOF JOIN", a, b)` |
 //!
-//! The word is not reserved. In `FROM t asof JOIN u` it is an alias if the statement has `asof.`, or if the condition could
-//! not be that of an ASOF JOIN.
+//! The word is not reserved. In `FROM t asof JOIN u` it is an alias, as in PostgreSQL, unless ON or the select list has `t.column`,
+//! which that alias would make invalid.
 
 use sqlparser::{
     keywords::Keyword,
@@ -24,9 +24,7 @@ impl Rewrite<'_> {
         let Some(join) = self.join_after(at).filter(|_| self.ends_operand(at)) else { return };
         let Some(condition) = self.condition_of_join(join) else { return };
         let is_on = self.word(condition, 0) == Some(Keyword::ON);
-        if self.is_place_of_alias(at)
-            && (self.uses_alias_asof() || is_on && !self.has_inequality(condition))
-        {
+        if self.is_place_of_alias(at) && !self.needs_table_name(at - 1, condition) {
             return;
         }
         let (first, separator) =
@@ -85,36 +83,6 @@ impl Rewrite<'_> {
             .filter(|at| self.word(*at, 0) != Some(Keyword::JOIN))
     }
 
-    /// Returns true if the condition after ON has `<` or one of its kin.
-    fn has_inequality(&self, on: usize) -> bool {
-        use Keyword::{EXCEPT, GROUP, HAVING, INTERSECT, JOIN, ORDER, RETURNING, UNION, WHERE};
-        let mut brackets = 0;
-        let goes_on = |at: &usize| {
-            brackets += i32::from(self.is(*at, 0, &Token::LBracket))
-                - i32::from(self.is(*at, 0, &Token::RBracket));
-            (brackets > 0 || !self.is(*at, 0, &Token::Comma))
-                && !matches!(
-                    self.word(*at, 0),
-                    Some(
-                        EXCEPT
-                            | GROUP
-                            | HAVING
-                            | INTERSECT
-                            | JOIN
-                            | ORDER
-                            | RETURNING
-                            | UNION
-                            | WHERE
-                    )
-                )
-        };
-        let last = self.siblings_after(on).take_while(goes_on).last().unwrap_or(on);
-        (on..=self.closing(last)).any(|at| {
-            matches!(self.token(at, 0), Some(Token::Lt | Token::LtEq | Token::Gt | Token::GtEq))
-                || self.word(at, 0) == Some(Keyword::BETWEEN)
-        })
-    }
-
     /// Returns true if a token follows a table, a function or a subquery that has no alias so far.
     fn is_place_of_alias(&self, at: usize) -> bool {
         use Keyword::{FROM, JOIN, LATERAL, ONLY, ORDINALITY, USING};
@@ -138,12 +106,52 @@ impl Rewrite<'_> {
             || self.word(start, 0) == Some(ORDINALITY)
     }
 
-    /// Returns true if the statement qualifies a column by the word.
-    fn uses_alias_asof(&self) -> bool {
-        (0..self.tokens.len()).any(|at| {
-            let is_asof = |own: &Word| own.value.eq_ignore_ascii_case("asof");
-            matches!(self.token(at, 0), Some(Token::Word(own)) if is_asof(own))
-                && self.is(at, 1, &Token::Period)
-        })
+    /// Returns true if the name at a position qualifies a column near its join, and no other table or schema can be meant by it.
+    fn needs_table_name(&self, table: usize, condition: usize) -> bool {
+        use Keyword::{AS, COLLATE, FROM, INTO, JOIN, SELECT};
+        let Some(own) = self.name_at(table) else { return false };
+        let is_within = |at: &usize| !self.is(*at, 0, &Token::SemiColon);
+        let before = (0..table).rev().take_while(is_within);
+        let after = (table + 1..self.tokens.len()).take_while(is_within);
+        let is_named = |at, name: &str| self.name_at(at).is_some_and(|found| found == name);
+        let qualifies = |at| self.is(at, 1, &Token::Period);
+        let has_rival = before.clone().chain(after.clone()).any(|at| {
+            if qualifies(at) {
+                is_named(at, "asof")
+            } else {
+                is_named(at, &own) && !self.has_alias(at)
+            }
+        });
+        let is_expression = |at: &usize| !matches!(self.word(*at, 0), Some(FROM | INTO | JOIN));
+        let list =
+            before.clone().find(|at| self.word(*at, 0) == Some(SELECT)).unwrap_or(table)..table;
+        let on = after
+            .skip_while(|at| *at < condition)
+            .take_while(|at| is_expression(at) && !self.is(*at, 0, &Token::Comma));
+        !has_rival
+            && list.take_while(is_expression).chain(on).any(|at| {
+                let is_schema = self.is(at, -1, &Token::DoubleColon)
+                    || matches!(self.word(at, -1), Some(AS | COLLATE))
+                    || matches!(
+                        self.token(at, 3),
+                        Some(Token::LParen | Token::Period | Token::SingleQuotedString(_))
+                    );
+                is_named(at, &own) && qualifies(at) && !is_schema
+            })
+    }
+
+    fn name_at(&self, at: usize) -> Option<String> {
+        let Token::Word(Word { value, quote_style, .. }) = self.token(at, 0)? else { return None };
+        Some(if quote_style.is_some() { value.clone() } else { value.to_ascii_lowercase() })
+    }
+
+    /// Returns true if AS or a plain name follows a table.
+    fn has_alias(&self, table: usize) -> bool {
+        let is_item = matches!(self.word(table, -1), Some(Keyword::FROM | Keyword::JOIN));
+        is_item
+            && matches!(
+                self.token(table, 1),
+                Some(Token::Word(Word { keyword: Keyword::AS | Keyword::NoKeyword, .. }))
+            )
     }
 }
