@@ -16,6 +16,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   ingest   COPY, Flight and bytes on disk
   queries  queries on compressed rows; the default with options
   everyday queries that nobody tuned for, and single functions
+  history  the idioms of time series, with ten times the history
   rtabench the queries of RTABench, from a checkout of it that the first option names
   keys     reads and writes of ordinary tables by keys and indexes, and other spellings of some loads
   ageing   rate and memory of a table after a million updates or jobs
@@ -31,7 +32,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | ageing | everyday | keys | large | rtabench | soak | tpcb) programs=("$1") && shift ;;
+loads | ingest | ageing | everyday | history | keys | large | rtabench | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

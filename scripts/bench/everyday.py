@@ -19,6 +19,7 @@ import servers
 from everyday_queries import FUNCTIONS, QUERIES, EverydayQuery
 from fresh_queries import FRESH_QUERIES
 from servers import RunningServer
+from unseen_queries import UNSEEN_QUERIES
 
 DEVICES = 500
 DAYS = 20
@@ -147,7 +148,7 @@ def main() -> None:
     parser.add_argument("--functions", action="store_true", help="also time single functions, casts and aggregates")
     parser.add_argument("--no-postgres", action="store_true", help="leave out PostgreSQL, and so the check of the answers")
     options = parser.parse_args()
-    chosen = (QUERIES, FRESH_QUERIES, FUNCTIONS if options.functions else [])
+    chosen = (QUERIES, FRESH_QUERIES, UNSEEN_QUERIES, FUNCTIONS if options.functions else [])
     sets = [[query for query in queries if options.only.search(query.name)] for queries in chosen]
     if not any(sets):
         parser.error("no query matches")
