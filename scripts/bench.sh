@@ -19,6 +19,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   history  the idioms of time series, with ten times the history
   rtabench the queries of RTABench, from a checkout of it that the first option names
   keys     reads and writes of ordinary tables by keys and indexes, and other spellings of some loads
+  scale    processor time on 1 to 48 data nodes, and many large queries at once
   ageing   rate and memory of a table after a million updates or jobs
   tpcb     pgbench's built-in transactions, with 16 clients over three access nodes
   soak     memory of each node during ten minutes of single rows
@@ -32,7 +33,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | ageing | everyday | history | keys | large | rtabench | soak | tpcb) programs=("$1") && shift ;;
+loads | ingest | ageing | everyday | history | keys | large | rtabench | scale | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

@@ -39,7 +39,8 @@ function unreplicatedProblem({ count: all, names }, dataNodes, isRepairing) {
 
 function* clusterProblems({ leader, version, nodes, chunks, copies, unreplicated }) {
   const access = nodes.filter((node) => node.role === 'access');
-  if (!leader || 2 * access.filter((node) => node.state === 'up').length <= access.length) {
+  const voters = access.filter((node) => node.membership !== 'learner');
+  if (!leader || 2 * voters.filter((node) => node.state === 'up').length <= voters.length) {
     yield problem('bad', 'The cluster has no leader with a majority', 'Nothing can commit. Start more than half of the access nodes.');
   }
   if (access.length === nodes.length) yield problem('bad', 'There is no data node', 'Tables need one. See', 'hypertide data --help');

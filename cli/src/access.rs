@@ -100,6 +100,9 @@ struct Options {
     /// the certificate.
     #[arg(long, env = "HYPERTIDE_JOIN", value_name = "TOKEN", hide_env_values = true)]
     join: Option<JoinText>,
+    /// With `join`: join without a vote. Such nodes serve clients like the others, and commits never wait for them.
+    #[arg(long, env = "HYPERTIDE_LEARNER", value_parser = FalseyValueParser::new())]
+    learner: bool,
     /// Let other machines connect without encryption and passwords.
     #[arg(long, env = "HYPERTIDE_INSECURE", value_parser = FalseyValueParser::new())]
     insecure: bool,
@@ -121,6 +124,7 @@ impl Layer for Options {
             memory_mib: self.memory_mib.or(file.memory_mib),
             snapshot_entries: self.snapshot_entries.or(file.snapshot_entries),
             join: self.join.or(file.join),
+            learner: self.learner || file.learner,
             insecure: self.insecure || file.insecure,
         }
     }
@@ -184,6 +188,12 @@ fn parse_peer(text: &str) -> anyhow::Result<(u64, String)> {
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let options = layered(args.options, args.config.as_deref())?;
     let token = options.join.as_ref().map(JoinText::token).transpose()?;
+    let learner = options.learner;
+    if learner && token.is_none() {
+        return Err(usage(
+            "learner needs join; in an open cluster, use `hypertide node add --learner`",
+        ));
+    }
     let mut settings = options.settings()?;
     systemd::report_starting();
     settings.dir = make_dir(&settings.dir)?;
@@ -193,7 +203,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     on_stop_signal(stop.clone())?;
     let outcome = match Entry::read(&settings.dir)? {
         None => node.run(shutdown, |_| systemd::report_serving()).await,
-        Some(entry) => enter(&entry, &settings, node, stop).await,
+        Some(entry) => enter(&entry, &settings, node, learner, stop).await,
     };
     outcome.inspect_err(|error| tracing::error!("access node failed: {error:#}"))
 }
@@ -219,6 +229,7 @@ async fn enter(
     entry: &Entry,
     settings: &AccessSettings,
     node: BoundAccess,
+    learner: bool,
     stop: watch::Sender<bool>,
 ) -> anyhow::Result<()> {
     let identity = settings.shared.identity.clone().context("the node has no certificate")?;
@@ -227,6 +238,7 @@ async fn enter(
         rpc: node.endpoint.rpc.clone(),
         own_rpc: own_address(&settings.shared.rpc, &node.endpoint.rpc)?,
         channels: Channels::secured(identity),
+        learner,
     };
     let entering = async {
         tokio::select! {

@@ -4,13 +4,14 @@ use std::{path::PathBuf, sync::Arc};
 
 use clap::builder::FalseyValueParser;
 use hypertide_client::{
-    config::{Layer, layered, required},
+    config::{Layer, layered, required, usage},
     endpoints::{Node, make_dir},
     entry::Entry,
     listen::{public_hosts, split},
     process::on_stop_signal,
     systemd,
 };
+use hypertide_meta::catalog::check_zone;
 use hypertide_proto::tls::{Identity, JoinToken};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -53,6 +54,10 @@ struct Options {
     /// Name of the node in the cluster [default: the next free one of d1, d2, ...].
     #[arg(long, env = "HYPERTIDE_NAME")]
     name: Option<String>,
+    /// Rack or other group of nodes that may fail together. The replicas of a chunk lie in different zones [default: a zone of
+    /// its own].
+    #[arg(long, env = "HYPERTIDE_ZONE")]
+    zone: Option<String>,
     /// Host or IP address to listen on, for all endpoints without an address of their own [default: 127.0.0.1].
     #[arg(long, env = "HYPERTIDE_HOST")]
     host: Option<String>,
@@ -83,6 +88,7 @@ impl Layer for Options {
             dir: self.dir.or(file.dir),
             access: self.access.or(file.access),
             name: self.name.or(file.name),
+            zone: self.zone.or(file.zone),
             host: self.host.or(file.host),
             rpc: self.rpc.or(file.rpc),
             http: self.http.or(file.http),
@@ -99,7 +105,9 @@ impl Options {
         let host = self.host.as_deref().unwrap_or(HOST_DEFAULT);
         let or =
             |given: Option<String>, port: u16| given.unwrap_or_else(|| format!("{host}:{port}"));
+        self.zone.as_deref().map(check_zone).transpose().map_err(usage)?;
         Ok(DataSettings {
+            zone: self.zone,
             dir: required(self.dir, "dir")?,
             name: self.name.unwrap_or_default(),
             access: self.access.unwrap_or_default(),

@@ -120,6 +120,7 @@ impl Cluster {
                 name,
                 access: addresses.clone(),
                 shared: shared(ports.rpc(offset)?, ports.http(offset)?),
+                zone: None,
             };
             let node = BoundData::bind(settings).await?;
             nodes.push(node.endpoint.clone());

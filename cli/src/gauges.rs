@@ -13,7 +13,7 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 /// Names and descriptions of the gauges.
-const GAUGES: [(&str, &str); 25] = [
+const GAUGES: [(&str, &str); 26] = [
     ("hypertide_program_version", "Newest cluster version that the program of this node supports"),
     ("hypertide_cluster_version", "Cluster version in the catalog"),
     ("hypertide_catalog_differs", "1 if the catalog of another access node differs from this one"),
@@ -26,6 +26,10 @@ const GAUGES: [(&str, &str); 25] = [
         "Chunks with fewer in-sync replicas than the replication factor",
     ),
     ("hypertide_chunks_unavailable", "Chunks without a readable replica"),
+    (
+        "hypertide_chunks_zone_violations",
+        "Chunks with several replicas in one zone, although another zone could take one",
+    ),
     ("hypertide_chunks_joining", "Chunks with a replica that is joining"),
     ("hypertide_serving", "1 if the data node is ready to serve"),
     ("hypertide_replicas", "Chunk replicas on this data node"),
@@ -85,6 +89,7 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
     set("hypertide_catalog_differs", f64::from(u8::from(place.catalog_differs)));
     let chunks = node.image().catalog.standings(|_| false);
     set("hypertide_chunks_total", chunks.total as f64);
+    set("hypertide_chunks_zone_violations", chunks.crowded as f64);
     set("hypertide_chunks_under_replicated", chunks.under_replicated as f64);
     set("hypertide_chunks_unavailable", chunks.unavailable as f64);
     set("hypertide_chunks_joining", chunks.joining as f64);

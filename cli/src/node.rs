@@ -17,6 +17,10 @@ use hypertide_proto::wire::meta::{
     ChangeMemberReply, ChangeMemberRequest, IdentityReply, IdentityRequest, Member, NodeStatus,
     StatusReply,
 };
+use hypertide_proto::{
+    error::{Code, RpcError},
+    version::ClusterVersion,
+};
 use hypertide_sql::functions::quote_literal;
 
 use crate::{cluster, status};
@@ -69,8 +73,11 @@ pub(crate) enum Verb {
         #[command(flatten)]
         remote: Remote,
     },
-    /// Add a running access node that belongs to no cluster yet, and wait until it is a voter.
+    /// Add a running access node that belongs to no cluster yet, and wait until it has caught up.
     Add {
+        /// Add it without a vote. Such nodes serve clients like the others, and commits never wait for them.
+        #[arg(long)]
+        learner: bool,
         /// Internal gRPC address of the new access node.
         #[arg(value_name = "ADDR")]
         address: String,
@@ -126,7 +133,7 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
             Ok(())
         }
         Verb::Remove { name, wait, remote } => remove(&remote, &name, wait).await,
-        Verb::Add { address, target } => add(&target, &address).await,
+        Verb::Add { address, learner, target } => add(&target, &address, learner).await,
         Verb::Replace { name, address, target } => {
             let status = target.status().await?;
             let old = access_node(&status, &name)?.id;
@@ -136,8 +143,8 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
                     "the access node at {address} is {name} itself: start the new one with a number that was never used"
                 )));
             }
-            add(&target, &address).await?;
-            change(&target, &status, Member { access: old, rpc: String::new() }).await?;
+            add(&target, &address, access_node(&status, &name)?.membership == "learner").await?;
+            change(&target, &status, Member { access: old, rpc: String::new() }, false).await?;
             say!("{name} was removed");
             retire(&target, &name).await
         }
@@ -206,7 +213,7 @@ async fn remove(remote: &Remote, name: &str, wait: Wait) -> anyhow::Result<()> {
     let node = find(&status, name)?;
     if node.role == "access" {
         let member = Member { access: node.id, rpc: String::new() };
-        change(&remote.target, &status, member).await?;
+        change(&remote.target, &status, member, false).await?;
     } else {
         set_draining(remote, name, true).await?;
         drained(&remote.target, name, wait.deadline()).await?;
@@ -228,16 +235,32 @@ async fn retire(target: &Target, name: &str) -> anyhow::Result<()> {
 }
 
 /// Adds the access node at an address.
-pub(crate) async fn add(target: &Target, address: &str) -> anyhow::Result<()> {
+pub(crate) async fn add(target: &Target, address: &str, learner: bool) -> anyhow::Result<()> {
     let status = target.status().await?;
+    if learner {
+        check_learners(&status)?;
+    }
     let identity = identity_of(target, address).await?;
     if !identity.cluster.is_empty() && identity.cluster != status.cluster {
         bail!("the access node at {address} belongs to another cluster");
     }
     let member = Member { access: identity.access, rpc: identity.rpc };
-    change(target, &status, member).await?;
+    change(target, &status, member, learner).await?;
     say!("a{} was added as an access node", identity.access);
     Ok(())
+}
+
+/// Refuses a cluster whose leader may not know learners: it would make the node a voter.
+pub(crate) fn check_learners(status: &StatusReply) -> Result<(), RpcError> {
+    let (needed, found) = (ClusterVersion::MANY_NODES, ClusterVersion(status.cluster_version));
+    (found >= needed).then_some(()).ok_or_else(|| {
+        RpcError::new(
+            Code::Invalid,
+            format_args!(
+                "learners need cluster version {needed}, but the cluster has version {found}"
+            ),
+        )
+    })
 }
 
 async fn identity_of(target: &Target, address: &str) -> anyhow::Result<IdentityReply> {
@@ -249,12 +272,18 @@ async fn identity_of(target: &Target, address: &str) -> anyhow::Result<IdentityR
 }
 
 /// Asks the leader to add or remove an access node; any access node forwards the request.
-async fn change(target: &Target, status: &StatusReply, member: Member) -> anyhow::Result<()> {
+async fn change(
+    target: &Target,
+    status: &StatusReply,
+    member: Member,
+    learner: bool,
+) -> anyhow::Result<()> {
     let request = ChangeMemberRequest {
         cluster: status.cluster.clone(),
         member: Some(member),
         deadline_ms: u32::try_from(CHANGE_LIMIT.as_millis()).unwrap_or(u32::MAX),
         forwarded: false,
+        learner,
     };
     let ChangeMemberReply { voters, notice } = target.change_member(request, CHANGE_LIMIT).await?;
     let voters: Vec<String> = voters.iter().map(|voter| format!("a{voter}")).collect();

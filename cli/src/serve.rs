@@ -86,6 +86,7 @@ pub(crate) struct DataSettings {
     pub(crate) dir: PathBuf,
     /// Name in the cluster; if empty, the catalog chooses one.
     pub(crate) name: String,
+    pub(crate) zone: Option<String>,
     /// Internal gRPC addresses of access nodes; if empty, the node waits until `add_data_node` adds it to a cluster.
     pub(crate) access: Vec<String>,
     /// Settings that access nodes and data nodes have in common.
@@ -407,10 +408,8 @@ async fn start_data(
     channels: &Channels,
 ) -> anyhow::Result<Arc<DataNode>> {
     let config = NodeConfig {
-        store: StoreConfig {
-            memory_bytes: settings.shared.memory_bytes,
-            ..StoreConfig::new(settings.dir.clone())
-        },
+        store: StoreConfig::new(settings.dir.clone()).with_memory(settings.shared.memory_bytes),
+        zone: settings.zone.clone(),
         name: settings.name.clone(),
         access: settings.access.clone(),
         rpc: endpoint.rpc.clone(),

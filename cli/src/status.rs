@@ -1,5 +1,7 @@
 //! Prints the state of a cluster and its nodes.
 
+use std::collections::BTreeMap;
+
 use hypertide_client::{
     format::{Format, Listing},
     output,
@@ -61,6 +63,7 @@ pub(crate) fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> 
             say!("{}", describe_versions(status));
             say!("{}", sentence(&status.chunks.unwrap_or_default()));
             describe_replication(status).into_iter().for_each(|text| say!("{text}"));
+            describe_zones(status).into_iter().for_each(|line| say!("{line}"));
             failures(status).for_each(|line| say!("{line}"));
         }
     }
@@ -163,9 +166,30 @@ fn describe_replication(status: &StatusReply) -> Option<String> {
     }
 }
 
+/// Formats the learners, the nodes of each zone, and the chunks that are not spread over the zones yet.
+fn describe_zones(status: &StatusReply) -> Vec<String> {
+    let mut groups = BTreeMap::<String, Vec<&str>>::new();
+    for node in in_order(status) {
+        let learners = (node.membership == "learner").then(|| "learners".to_owned());
+        if let Some(group) = node.zone.as_ref().map(|zone| format!("zone {zone}")).or(learners) {
+            groups.entry(group).or_default().push(&node.name);
+        }
+    }
+    let crowded = status
+        .chunks
+        .filter(|own| own.crowded > 0)
+        .map(|own| format!("chunks not spread over the zones: {}", own.crowded));
+    groups
+        .iter()
+        .map(|(group, names)| format!("{group}: {}", names.join(", ")))
+        .chain(crowded)
+        .collect()
+}
+
 /// Formats the numbers of chunks as a line of text.
 fn sentence(counts: &ChunkCounts) -> String {
-    let ChunkCounts { total, in_sync, under_replicated, joining, damaged, unavailable } = counts;
+    let ChunkCounts { total, in_sync, under_replicated, joining, damaged, unavailable, .. } =
+        counts;
     format!(
         "chunks: {total}, in sync {in_sync}, under-replicated {under_replicated}, joining {joining}, \
          damaged {damaged}, unavailable {unavailable}"

@@ -89,10 +89,11 @@ const FOLDER_ORDERS: [(&str, &[&str]); 5] = [
 ];
 
 /// Files whose functions depend only on their input; a directory ends with `/`.
-const PURE: [&str; 17] = [
+const PURE: [&str; 18] = [
     "proto/src/",
     "meta/src/catalog/",
     "meta/src/placement.rs",
+    "meta/src/placement/",
     "meta/src/reconcile/plan.rs",
     "storage/src/codec/",
     "storage/src/segment/",

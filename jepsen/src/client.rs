@@ -113,11 +113,14 @@ impl Client {
         let (pg, socket_task) =
             pg.map_err(|error| Failure::never("connect", format_args!("{error:#}")))?;
         // A dead node keeps its locks for 30 s. If all clients waited for one, the whole cluster would seem to pause.
-        let set = format!(
+        let mut set = format!(
             "SET statement_timeout = {}; SET lock_timeout = {}",
             limit.as_millis() * 3 / 4,
             limit.as_millis() / 2
         );
+        if config.workload == crate::workload::aggregate::EXCHANGE.name {
+            set += "; SET hypertide.exchange_min_rows = 0";
+        }
         match tokio::time::timeout(CONNECT_LIMIT, pg.batch_execute(&set)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(Failure::never("connect", error)),

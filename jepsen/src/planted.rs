@@ -32,7 +32,7 @@ const fn bug(
     Bug { name, workload, faults, checkers, data: None, seconds_min: 0 }
 }
 
-const BUGS: [Bug; 18] = [
+const BUGS: [Bug; 19] = [
     bug("bug_no_dedupe", ("retry", "none"), &["C4"]),
     bug("bug_reply_before_apply", ("insert", "none"), &["C1", "C6"]),
     bug("bug_visible_per_chunk", ("insert", "none"), &["C3", "C5"]),
@@ -40,6 +40,7 @@ const BUGS: [Bug; 18] = [
     bug("bug_ignore_joining", ("insert", "move"), &["C1", "C5"]),
     bug("bug_accept_stale_acks", ("insert", "move"), &["C1", "C5"]),
     bug("bug_truncate_on_checksum_error", ("insert", "flip,zero"), &["C1"]),
+    bug("bug_exchange_skips_source", ("exchange", "pair,reset"), &["C9"]),
     bug("bug_forget_erases", ("caggs", "none"), &["C26"]),
     bug("bug_group_ignores_overlap", ("upserts", "none"), &["C12"]),
     // Only segments have indexes, and a data node flushes after a minute.

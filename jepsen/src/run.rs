@@ -88,7 +88,12 @@ impl Run {
     fn wish(&self, workload: &Workload) -> Wish {
         let planted = self.config.planted.iter();
         let planted = planted.map(|bug| (PLANTED_VARIABLE.to_owned(), bug.clone()));
+        let zoned =
+            if self.config.faults.contains(&Kind::Zone) { self.config.data.into() } else { 0 };
         Wish {
+            zones: (0..zoned)
+                .map(|at| (format!("d{}", at + 1), nemesis::plan::zone_of(at, zoned)))
+                .collect(),
             binary: PathBuf::from(&self.config.binary),
             access: self.config.access,
             data: self.config.data,

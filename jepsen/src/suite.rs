@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 44] = [
+const SCENARIOS: [(&str, &str, &str); 45] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -24,6 +24,7 @@ const SCENARIOS: [(&str, &str, &str); 44] = [
     ("bounce", "insert", "bounce"),
     ("clocks", "retry", "clocks,kill,pause"),
     ("clock-behind", "insert", "lag"),
+    ("exchange", "exchange", "zone,kill,pause,pair,move"),
     ("depose", "mixed", "depose"),
     ("heavy", "insert", "heavy"),
     ("squeeze", "squeeze", "move,kill,pause"),

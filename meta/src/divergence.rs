@@ -129,7 +129,7 @@ async fn compare_catalogs(node: &MetaNode, leader: &Leader) -> Result<(), String
     let finding =
         format!("after log entry {}, the catalog of access node {} differs", own.index, node.id());
     let mut state = points.lock();
-    match judge_hashes(own, &others) {
+    match judge_hashes(own, &others, leader.view().voters.len()) {
         HashVerdict::AllEqual => {
             state.is_confirmed = true;
             state.differs = false;
@@ -152,12 +152,15 @@ async fn compare_catalogs(node: &MetaNode, leader: &Leader) -> Result<(), String
     Ok(())
 }
 
-fn judge_hashes(own: CatalogHash, others: &[(AccessId, Option<CatalogHash>)]) -> HashVerdict {
+fn judge_hashes(
+    own: CatalogHash,
+    others: &[(AccessId, Option<CatalogHash>)],
+    voters: usize,
+) -> HashVerdict {
     let holders = |hash| others.iter().filter(|(_, other)| *other == Some(hash)).count();
     let answered = others.iter().filter_map(|(id, other)| Some((*id, (*other)?)));
     let differing: Vec<_> =
         answered.filter(|(_, other)| other.index == own.index && *other != own).collect();
-    let voters = others.len() + 1;
     if holders(own) == others.len() {
         HashVerdict::AllEqual
     } else if differing.is_empty() {
@@ -178,7 +181,7 @@ mod tests {
         let hashes =
             others.iter().map(|other| other.map(|(index, hash)| CatalogHash { index, hash }));
         let others: Vec<_> = (2..).map(AccessId).zip(hashes).collect();
-        judge_hashes(CatalogHash { index: 7, hash: 1 }, &others)
+        judge_hashes(CatalogHash { index: 7, hash: 1 }, &others, others.len() + 1)
     }
 
     #[test]

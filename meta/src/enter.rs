@@ -107,6 +107,7 @@ async fn register_beside(
         rpc: request.rpc.clone(),
         http: request.http.clone(),
         certificate: claim.certificate,
+        zone: None,
     };
     match node.propose(command, deadline).await?.1 {
         Ok(Outcome::Data(data)) => Ok(data.rid),
@@ -318,6 +319,7 @@ mod tests {
                 rpc: at(),
                 http: at(),
                 certificate: Some(CertificateId([3; 16])),
+                zone: None,
             },
             Command::CreateTable {
                 schema: "public".to_owned(),

@@ -72,6 +72,7 @@ struct Heard {
     steady: Instant,
     pid: u32,
     program_version: ClusterVersion,
+    zone: Option<String>,
     chunks: ReportedChunks,
     /// Time of the last search for chunks that the node should not have.
     searched: Option<Instant>,
@@ -128,6 +129,7 @@ impl Fleet {
             at,
             steady: at,
             pid: 0,
+            zone: None,
             program_version: ClusterVersion::UNVERSIONED,
             chunks: ReportedChunks::new(),
             searched: None,
@@ -150,6 +152,7 @@ impl Fleet {
         }
         (heard.at, heard.pid) = (at, heartbeat.pid);
         heard.program_version = ClusterVersion(heartbeat.program_version);
+        heard.zone.clone_from(&heartbeat.zone);
         heard.disk = DiskReport {
             free_bytes: heartbeat.free_bytes,
             reserve_bytes: heartbeat.reserve_bytes,
@@ -279,6 +282,18 @@ impl Fleet {
         let nodes = self.lock();
         let heard = nodes.get(&rid.node).filter(|heard| heard.rid == rid)?;
         (heard.at.elapsed() < SILENCE_MAX).then_some(heard.disk)
+    }
+
+    /// Returns the command that records the zone of a node, if it has recently reported another one.
+    pub(crate) fn zone_change(
+        &self,
+        node: &crate::catalog::DataNode,
+    ) -> Option<crate::catalog::Command> {
+        self.with_heard(node.rid, |heard| {
+            (heard.at.elapsed() < SILENCE_MAX && heard.zone != node.zone).then(|| {
+                crate::catalog::Command::SetZone { rid: node.rid, zone: heard.zone.clone() }
+            })
+        })?
     }
 
     /// Returns the newest cluster version that a data node supports, if it has reported recently.

@@ -2,7 +2,9 @@
 //!
 //! A new node starts empty, learns from the leader which cluster it belongs to, and follows the log as a learner. It
 //! becomes a voter only after it has kept up with the log for some time, since a slow voter would delay every commit
-//! that needs it. A removed node loses its vote, and the catalog retires its id: its transactions are fenced, and the
+//! that needs it; or it stays a learner, which serves clients like any other.
+//!
+//! A removed node loses its vote, and the catalog retires its id: its transactions are fenced, and the
 //! id is never assigned again. To replace a node that lost its disk, add one with a new id.
 
 use std::{
@@ -91,6 +93,7 @@ impl MetaNode {
             member: Some(member),
             deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
             forwarded: false,
+            learner: false,
         };
         let ChangeMemberReply { voters, notice } = change(self, request).await?;
         let voters = voters.into_iter().map(AccessId).collect();
@@ -131,7 +134,7 @@ pub(crate) async fn change(
     let work = async {
         match rpc.is_empty() {
             true => remove(node, group, id, deadline).await,
-            false => add(node, group, (id, &rpc), deadline).await,
+            false => add(node, group, (id, &rpc), request.learner, deadline).await,
         }
     };
     let late = |_| {
@@ -156,22 +159,35 @@ async fn add(
     node: &MetaNode,
     group: &Group,
     (id, rpc): (AccessId, &str),
+    stays_learner: bool,
     deadline: Instant,
 ) -> Result<(), RpcError> {
     let mut voters = group.voters();
-    if voters.contains(&id.0) {
+    if stays_learner && voters.contains(&id.0) {
+        return Err(RpcError::new(
+            Code::Invalid,
+            format_args!("access node {id} is a voter, and cannot become a learner"),
+        ));
+    }
+    if stays_learner && node.image().catalog.cluster_version() < ClusterVersion::MANY_NODES {
+        let message = format_args!("learners need cluster version {}", ClusterVersion::MANY_NODES);
+        return Err(RpcError::new(Code::Invalid, message));
+    }
+    if voters.contains(&id.0) || group.has_learner(id) {
         let identity = ask_identity(&node.config().channels, rpc, 0, ASK_TIMEOUT).await?;
-        // A voter without its log could vote twice in one term.
-        return match identity.cluster.is_empty() {
-            false => Ok(()),
-            true => Err(RpcError::new(
+        // A voter without its log could vote twice in one term, and the leader relies on the log of a learner, too.
+        if identity.cluster.is_empty() {
+            return Err(RpcError::new(
                 Code::Invalid,
                 format_args!(
                     "access node {id} belongs to the cluster, but the node at {rpc} has an empty directory; \
                      start it with a number that was never used, and remove {id}"
                 ),
-            )),
-        };
+            ));
+        }
+    }
+    if voters.contains(&id.0) {
+        return Ok(());
     }
     if node.image().catalog.access_node(id).is_some_and(|known| known.retired) {
         let message = format_args!(
@@ -191,6 +207,9 @@ async fn add(
         tokio::time::sleep(LAG_PAUSE).await;
         let near = group.lag(id).is_some_and(|lag| lag < LAG_MAX);
         since = if near { since.or_else(|| Some(Instant::now())) } else { None };
+    }
+    if stays_learner {
+        return Ok(());
     }
     voters.insert(id.0);
     group.set_voters(voters).await.map_err(unavailable)?;
@@ -229,7 +248,16 @@ pub(crate) async fn ask_other_voters(
     node: &MetaNode,
     leader: &Leader,
 ) -> Vec<(AccessId, Option<IdentityReply>)> {
-    let others = leader.view().voters.into_iter().filter(|(id, _)| *id != node.id());
+    ask_others(node, leader, leader.view().voters).await
+}
+
+/// Like [`ask_other_voters`], for any access nodes.
+pub(crate) async fn ask_others(
+    node: &MetaNode,
+    leader: &Leader,
+    members: Vec<(AccessId, String)>,
+) -> Vec<(AccessId, Option<IdentityReply>)> {
+    let others = members.into_iter().filter(|(id, _)| *id != node.id());
     let asked = others.map(|voter| async move {
         let address = leader.address(&voter);
         let answer = ask_identity(&node.config().channels, &address, 0, PROBE_TIMEOUT).await.ok();
@@ -267,6 +295,9 @@ async fn remove(
     }
     if voters != group.voters() {
         group.set_voters(voters).await.map_err(unavailable)?;
+    }
+    if group.has_learner(id) {
+        group.remove_learner(id).await.map_err(unavailable)?;
     }
     if !own {
         retire(node, id, deadline).await?;
@@ -320,6 +351,9 @@ pub(crate) async fn keep(node: Weak<MetaNode>) {
             finish_change(group, voters).await;
             joint = None;
         }
+        if member.leader.here() {
+            record_learners(&node, group).await;
+        }
         if round.is_multiple_of(ROUNDS_PER_CLOCK) {
             tell_clock(&node).await;
         }
@@ -335,13 +369,13 @@ pub(crate) async fn keep(node: Weak<MetaNode>) {
 /// Returns a reason if another access node says that this node was removed, or if most of them refuse its certificate,
 /// which they do after a removal, too. A single one that refuses it may have a wrong clock.
 ///
-/// A removed node no longer receives the log, so it cannot learn this from its own catalog. It asks only while it has no
-/// vote or no leader, or if its log still ends at `applied`, as at the last call: it may believe in its last leader.
+/// A removed node no longer receives the log, so it cannot learn this from its own catalog. It asks only while it is no
+/// member or has no leader, or if its log still ends at `applied`, as at the last call: it may believe in its last leader.
 async fn reason_to_stop(node: &MetaNode, group: &Group, applied: &mut u64) -> Option<String> {
     let own = node.id();
     let before = std::mem::replace(applied, node.image().applied);
     let doubts = (before == *applied && !group.leads())
-        || !group.voters().contains(&own.0)
+        || !(group.voters().contains(&own.0) || group.has_learner(own))
         || node.member().is_ok_and(|member| member.leader.view().leader.is_none());
     if !doubts {
         return None;
@@ -367,6 +401,25 @@ async fn finish_change(group: &Group, voters: BTreeSet<u64>) {
     tracing::info!("completing an interrupted change of the voters to {voters:?}");
     if let Err(error) = group.set_voters(voters).await {
         tracing::info!("could not complete the change of the voters: {error}");
+    }
+}
+
+/// Lets the catalog follow the votes of Raft.
+async fn record_learners(node: &MetaNode, group: &Group) {
+    let image = node.image();
+    let outdated =
+        image.catalog.access_nodes().find(|own| own.learner != group.has_learner(own.id));
+    if let Some(own) =
+        outdated.filter(|_| image.catalog.cluster_version() >= ClusterVersion::MANY_NODES)
+    {
+        // Repeated in a later round if still needed.
+        drop(
+            node.propose(
+                Command::SetLearner { id: own.id, learner: !own.learner },
+                Instant::now() + KEEP_PAUSE,
+            )
+            .await,
+        );
     }
 }
 

@@ -195,7 +195,9 @@ impl MetaService {
         // A disk that joins beside its successor keeps the name that it has just received.
         let is_renamed = was.zip(rid).is_some_and(|(was, rid)| was.node != rid.node);
         let name = if is_renamed { String::new() } else { name };
-        let command = Command::RegisterData { rid, name, disk, rpc, http, certificate };
+        // Otherwise the leader takes the zone from heartbeats, once the version has risen.
+        let zone = request.zone.clone().filter(|_| self.node.image().catalog.has_zones());
+        let command = Command::RegisterData { rid, name, disk, rpc, http, certificate, zone };
         let (index, answer) = self.node.propose(command, deadline).await?;
         let data = match answer {
             Ok(Outcome::Data(data)) => data,

@@ -78,11 +78,15 @@ pub(crate) async fn own(node: &MetaNode) -> StatusReply {
         return StatusReply { nodes, ..StatusReply::default() };
     };
     let view = member.leader.view();
-    let voters = view.voters.iter().map(async |voter| {
-        let at = (voter.0, member.leader.address(voter));
-        access_status(node, &image, at, UP).await
+    let members = view.voters.iter().chain(&view.learners).map(async |access| {
+        let status =
+            access_status(node, &image, (access.0, member.leader.address(access)), UP).await;
+        match view.learners.contains(access) {
+            true => NodeStatus { membership: "learner".to_owned(), ..status },
+            false => status,
+        }
     });
-    let mut nodes = futures::future::join_all(voters).await;
+    let mut nodes = futures::future::join_all(members).await;
     nodes.extend(data_nodes(node, &image));
     let (transfers, totals) = {
         let jobs = node.jobs();
@@ -136,6 +140,7 @@ fn counts(image: &Image, damaged: &[DamagedReplica]) -> ChunkCounts {
         joining: sum.joining,
         damaged: sum.damaged,
         unavailable: sum.unavailable,
+        crowded: sum.crowded,
     }
 }
 
@@ -203,6 +208,7 @@ fn data_nodes(node: &MetaNode, image: &Image) -> Vec<NodeStatus> {
             incarnation: data.rid.incarnation.0,
             free_bytes: heard.free_bytes,
             blocked: data.block_new_chunks,
+            zone: data.zone.clone(),
             failed_tasks: node.fleet().failed_tasks(data.rid),
             ..NodeStatus::default()
         }

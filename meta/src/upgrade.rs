@@ -17,7 +17,7 @@ use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use crate::{
     catalog::Command,
     leader::Leader,
-    members::ask_other_voters,
+    members::{ask_other_voters, ask_others},
     node::{CatalogWriter, MetaNode},
 };
 
@@ -74,7 +74,12 @@ async fn newer_common_version(node: &MetaNode) -> Option<ClusterVersion> {
     let current = node.image().catalog.cluster_version();
     let is_newer = |version: &ClusterVersion| *version > current;
     let mut common = Some(node.tuning().program_version).filter(is_newer)?;
-    for (_, answer) in ask_other_voters(node, &node.member().ok()?.leader).await {
+    let leader = &node.member().ok()?.leader;
+    let mut view = leader.view();
+    // A failed addition may have left a learner that never served.
+    view.learners
+        .retain(|(id, _)| node.image().catalog.access_nodes().any(|known| known.id == *id));
+    for (_, answer) in ask_others(node, leader, [view.voters, view.learners].concat()).await {
         common = common.min(ClusterVersion(answer?.program_version));
     }
     // The catalog of a node that has just started may lack data nodes.

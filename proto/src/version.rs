@@ -39,8 +39,10 @@ impl ClusterVersion {
     pub const ROUTINES: Self = Self(7);
     /// A default replication factor, locks for all DDL and by unique key, and repairs of the history of aggregates.
     pub const SAFE_DEFAULTS: Self = Self(8);
+    /// Zones, buckets that outlast changes of nodes, ordinary tables on some nodes, and access nodes without a vote.
+    pub const MANY_NODES: Self = Self(9);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::SAFE_DEFAULTS;
+    pub const CURRENT: Self = Self::MANY_NODES;
 
     /// Returns the version after this one.
     #[must_use]

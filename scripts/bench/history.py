@@ -3,6 +3,8 @@
 import argparse
 import os
 import sys
+import time
+import urllib.request
 from contextlib import ExitStack
 
 import page
@@ -71,6 +73,18 @@ def load_history(server: RunningServer, schema: str) -> None:
                    f"SELECT compress_chunk(chunk) FROM show_chunks('readings', older_than => {END} - interval '1 week') chunk")
 
 
+def wait_for_segments(server: RunningServer) -> None:
+    """Waits until no data node has rows in memory, where the history that was loaded last would have more."""
+    for address in servers.read_endpoints(server.directory, "http").values():
+        for _ in range(servers.COMMAND_SECONDS_MAX):
+            with urllib.request.urlopen(f"http://{address}/metrics", timeout=10) as answer:
+                if not any(line.startswith(b"hypertide_rows_in_memory") and float(line.split()[-1]) for line in answer):
+                    break
+            time.sleep(1)
+        else:
+            sys.exit(f"{address} keeps rows in memory")
+
+
 def measure(server: RunningServer) -> None:
     print(page.format_table(["ms", *(f"{weeks} weeks" for weeks in WEEKS.values()), "Ratio"], []), end="")
     for name, sql in IDIOMS.items():
@@ -91,6 +105,7 @@ def main() -> None:
         server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup, access_nodes=1)
         for schema in WEEKS:
             load_history(server, schema)
+        wait_for_segments(server)
         measure(server)
 
 

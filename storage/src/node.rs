@@ -64,6 +64,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// Requested name; if empty, the catalog assigns the next free one.
     pub name: String,
+    /// The group of nodes with which it may fail.
+    pub zone: Option<String>,
     /// Addresses of the access nodes. If empty, the node waits until an access node adopts it.
     pub access: Vec<String>,
     /// Address of this node's gRPC service as seen by others. The port is already bound.
@@ -106,6 +108,7 @@ pub struct DataNode {
     access: AccessNodes,
     channels: Channels,
     addresses: (String, String),
+    zone: Option<String>,
     phase: watch::Sender<Phase>,
     stop: watch::Sender<bool>,
     /// Nodes that were removed from the cluster.
@@ -134,7 +137,7 @@ impl DataNode {
     }
 
     async fn open_store(config: NodeConfig, disk: Arc<dyn Disk>) -> Result<Arc<Self>, Error> {
-        let NodeConfig { store, name, access, rpc, http, channels } = config;
+        let NodeConfig { store, name, zone, access, rpc, http, channels } = config;
         let dir = store.dir.display().to_string();
         let store = tokio::task::spawn_blocking(move || ChunkStore::open_on(store, disk)).await;
         let store = store.map_err(|error| Error::Disk {
@@ -161,6 +164,7 @@ impl DataNode {
             access: AccessNodes::new(channels.clone(), known),
             channels,
             addresses: (rpc, http),
+            zone,
             phase: watch::Sender::new(phase),
             stop: watch::Sender::new(false),
             revoked: RwLock::new(identity.revoked),

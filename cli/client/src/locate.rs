@@ -21,7 +21,7 @@ use hypertide_proto::{
 };
 use tonic::{Response, Status, transport::Channel};
 
-pub use self::by_sql::SqlPort;
+pub use self::by_sql::{SqlPort, spread_connections};
 use crate::{
     config::usage,
     endpoints::{Endpoints, Role},

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use hypertide_client::{
+    config::usage,
     endpoints::{Endpoints, Node, Role, make_dir},
     ports::Ports,
 };
@@ -19,6 +20,8 @@ use crate::credentials::provide_certificate;
 
 /// Name of a node's log in its directory.
 const LOG_NAME: &str = "log";
+/// Name of the file with the zone of a data node.
+const ZONE_NAME: &str = "zone";
 /// Last lines of a log to show if a node does not start.
 const TAIL_LINES: usize = 20;
 /// Time limit for the lock of the cluster's `endpoints.json`, and the pause between two attempts.
@@ -157,6 +160,13 @@ impl Local {
         }
     }
 
+    /// Sets the zone with which a data node starts from now on.
+    pub(crate) fn set_zone(&self, name: &str, zone: &str) -> anyhow::Result<()> {
+        hypertide_meta::catalog::check_zone(zone).map_err(usage)?;
+        fs::write(make_dir(&self.dir.join(name))?.join(ZONE_NAME), zone)
+            .with_context(|| format!("save the zone of {name}"))
+    }
+
     /// Starts a node's process, detached from this one; its output goes to the log in its directory.
     pub(crate) fn spawn(&self, launch: &Launch) -> anyhow::Result<Child> {
         let dir = make_dir(&self.dir.join(&launch.name))?;
@@ -165,8 +175,14 @@ impl Local {
         let log = File::options().create(true).append(true).open(dir.join(LOG_NAME));
         let log = log.with_context(|| format!("open the log of {}", launch.name))?;
         let binary = std::env::current_exe().context("find this binary")?;
+        let zone = Some(dir.join(ZONE_NAME))
+            .filter(|path| path.exists())
+            .map(fs::read_to_string)
+            .transpose()
+            .context("read the zone")?;
         Command::new(binary)
             .args(launch.arguments(&dir)?)
+            .args(zone.map(|zone| format!("--zone={zone}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("share the log")?)
             .stderr(log)

@@ -74,9 +74,21 @@ pub(crate) enum Verb {
     /// Stop a node's process if it is running, and start it again.
     Restart(OneNode),
     /// Add a data node, and wait until it is up.
-    AddData(Dir),
-    /// Add an access node, and wait until it is a voter.
-    AddAccess(Dir),
+    AddData {
+        /// Zone of the node [default: a zone of its own].
+        #[arg(long)]
+        zone: Option<String>,
+        #[command(flatten)]
+        dir: Dir,
+    },
+    /// Add an access node, and wait until it has caught up.
+    AddAccess {
+        /// Add it without a vote. Such nodes serve clients like the others, and commits never wait for them.
+        #[arg(long)]
+        learner: bool,
+        #[command(flatten)]
+        dir: Dir,
+    },
 }
 
 /// Runs the verb.
@@ -100,7 +112,7 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Pause(node) => signal::pause(&node.dir.dir, &node.name),
         Verb::Resume(node) => signal::resume(&node.dir.dir, &node.name),
         Verb::Restart(node) => start::restart(&node.dir.dir, &node.name).await,
-        Verb::AddData(dir) => start::add_data(&dir.dir).await,
-        Verb::AddAccess(dir) => start::add_access(&dir.dir).await,
+        Verb::AddData { zone, dir } => start::add_data(&dir.dir, zone.as_deref()).await,
+        Verb::AddAccess { learner, dir } => start::add_access(&dir.dir, learner).await,
     }
 }

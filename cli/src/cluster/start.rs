@@ -43,6 +43,9 @@ pub(crate) struct Args {
     /// Number of data nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     data: Option<u16>,
+    /// Zones that the data nodes get in turn, comma-separated. They keep them; a running node changes its zone at its next start.
+    #[arg(long, value_name = "ZONE,...", value_delimiter = ',')]
+    zones: Vec<String>,
     /// Directory of the cluster; created if it does not exist.
     #[arg(long, env = "HYPERTIDE_DIR")]
     dir: PathBuf,
@@ -74,6 +77,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     }
     check_ports(&local, &plan.access).await?;
     check_ports(&local, &plan.data).await?;
+    for (launch, zone) in plan.data.iter().zip(args.zones.iter().cycle()) {
+        local.set_zone(&launch.name, zone)?;
+    }
     if secures {
         create_authority(&local.dir).context("create the certificates of the cluster")?;
     }
@@ -184,10 +190,13 @@ pub(crate) async fn restart(dir: &Path, name: &str) -> anyhow::Result<()> {
 }
 
 /// Starts one more data node.
-pub(crate) async fn add_data(dir: &Path) -> anyhow::Result<()> {
+pub(crate) async fn add_data(dir: &Path, zone: Option<&str>) -> anyhow::Result<()> {
     let local = Local::open(dir)?;
     let nodes = local.nodes()?;
     let name = local.free_name(Role::Data)?;
+    if let Some(zone) = zone {
+        local.set_zone(&name, zone)?;
+    }
     let offset = u16::try_from(nodes.len()).context("too many nodes")?;
     let mut launch = Launch::new(name, offset, ports_of(&nodes))?;
     launch.access = access_nodes(&local)?;
@@ -195,7 +204,7 @@ pub(crate) async fn add_data(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Starts one more access node and adds it to the cluster.
-pub(crate) async fn add_access(dir: &Path) -> anyhow::Result<()> {
+pub(crate) async fn add_access(dir: &Path, learner: bool) -> anyhow::Result<()> {
     let local = Local::open(dir)?;
     let nodes = local.nodes()?;
     let offset = u16::try_from(nodes.len()).context("too many nodes")?;
@@ -207,7 +216,7 @@ pub(crate) async fn add_access(dir: &Path) -> anyhow::Result<()> {
         starting.watch(&launch.name, local.spawn(&launch)?);
         starting.bound().await?;
         let node = local.node(&launch.name)?;
-        let add = node::add(&target, &node.rpc);
+        let add = node::add(&target, &node.rpc, learner);
         starting.meanwhile("the access node to join the cluster", add).await?;
         local.publish()?;
         starting.served(std::slice::from_ref(&node)).await

@@ -11,7 +11,9 @@ use hypertide_proto::{
     client::{AccessNodes, Channels},
     error::{Code, RpcError},
     ids::AccessId,
-    wire::meta::{ChangeMemberRequest, IdentityRequest, Member, meta_client::MetaClient},
+    wire::meta::{
+        ChangeMemberRequest, IdentityRequest, Member, StatusRequest, meta_client::MetaClient,
+    },
 };
 use tonic::{Request, transport::Channel};
 
@@ -34,6 +36,8 @@ pub(crate) struct Newcomer {
     pub(crate) own_rpc: String,
     /// Its channels to other nodes.
     pub(crate) channels: Channels,
+    /// True to join without a vote.
+    pub(crate) learner: bool,
 }
 
 impl Newcomer {
@@ -63,7 +67,9 @@ async fn join(access: &[String], node: &Newcomer) -> anyhow::Result<()> {
     loop {
         let attempt = deadline.min(Instant::now() + ATTEMPT_LIMIT);
         let member = member.clone();
-        let asked = cluster.ask(attempt, async move |client| add(client, member.clone()).await);
+        let learner = node.learner;
+        let asked =
+            cluster.ask(attempt, async move |client| add(client, member.clone(), learner).await);
         let error = match asked.await {
             Ok(()) => return Ok(()),
             Err(error) => error,
@@ -77,15 +83,22 @@ async fn join(access: &[String], node: &Newcomer) -> anyhow::Result<()> {
     }
 }
 
-async fn add(mut client: MetaClient<Channel>, member: Member) -> Result<(), tonic::Status> {
+async fn add(
+    mut client: MetaClient<Channel>,
+    member: Member,
+    learner: bool,
+) -> Result<(), tonic::Status> {
     let cluster = client.identity(IdentityRequest::default()).await?.into_inner().cluster;
     if cluster.is_empty() {
         let message = "this access node belongs to no cluster yet";
         return Err(RpcError::new(Code::Unavailable, message).into());
     }
+    if learner {
+        crate::node::check_learners(client.status(StatusRequest::default()).await?.get_ref())?;
+    }
     let deadline_ms = u32::try_from(ATTEMPT_LIMIT.as_millis()).unwrap_or(u32::MAX);
     let member = Some(member);
-    let request = ChangeMemberRequest { cluster, member, deadline_ms, forwarded: false };
+    let request = ChangeMemberRequest { cluster, member, deadline_ms, forwarded: false, learner };
     let mut request = Request::new(request);
     request.set_timeout(ATTEMPT_LIMIT);
     client.change_member(request).await.map(drop)

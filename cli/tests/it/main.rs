@@ -22,6 +22,7 @@ mod large_transactions;
 mod limits;
 mod loading;
 mod manual;
+mod many_nodes;
 mod materialized_views;
 mod metrics;
 mod names;

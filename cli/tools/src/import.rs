@@ -23,7 +23,9 @@ mod view_rows;
 use std::{path::PathBuf, time::Instant};
 
 use anyhow::{Context, anyhow, bail};
-use hypertide_client::{format::count, locate::Target, login::SqlAddress};
+use hypertide_client::{
+    format::count, locate::Target, locate::spread_connections, login::SqlAddress,
+};
 use tokio_postgres::{Client, error::SqlState};
 
 use self::{
@@ -69,9 +71,12 @@ pub struct Args {
     /// Import all policies and jobs as paused.
     #[arg(long)]
     pause_jobs: bool,
-    /// Number of connections to each side that copy rows.
+    /// Number of connections to each side that copy rows. They are spread over the access nodes.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
+    /// Keep all connections at one access node, such as behind a proxy.
+    #[arg(long)]
+    one_node: bool,
     /// Approximate size at the source of the pieces that commit on their own.
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     piece_mib: u32,
@@ -224,8 +229,10 @@ impl Import {
     async fn complete(self, progress: &mut ImportProgress) -> anyhow::Result<u64> {
         if progress.verified_at.is_none() {
             let mut pairs = Vec::new();
-            for source in self.readers {
-                pairs.push(ConnectionPair { source, target: connect_target(&self.address).await? });
+            let addresses =
+                spread_connections(&self.address, self.readers.len(), self.args.one_node).await;
+            for (source, address) in self.readers.into_iter().zip(addresses) {
+                pairs.push(ConnectionPair { source, target: connect_target(&address).await? });
             }
             let copier = RowCopier::new(pairs, &self.target, &self.catalog.tables).await?;
             copier.copy_and_compare(&mut progress.pieces, &self.target).await?;

@@ -35,7 +35,9 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail};
-use hypertide_client::{config::usage, locate::Target, login::SqlAddress};
+use hypertide_client::{
+    config::usage, locate::Target, locate::spread_connections, login::SqlAddress,
+};
 use hypertide_sql::{functions::quote_literal, pg_types::time_zone::Zone};
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio_postgres::Client;
@@ -97,9 +99,12 @@ pub(crate) struct Sending {
     /// 127.0.0.1:5440].
     #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
     pub(crate) pg: Option<String>,
-    /// Number of connections.
+    /// Number of connections, which are spread over the access nodes.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) clients: u16,
+    /// Keep all connections at one access node, such as behind a proxy.
+    #[arg(long)]
+    pub(crate) one_node: bool,
     /// Rows per COPY; required for more than one connection, because without it each file is one COPY.
     #[arg(long, value_name = "ROWS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) batch: Option<u32>,
@@ -281,8 +286,14 @@ impl PreparedLoad {
 
     async fn connect_all(&self) -> anyhow::Result<Vec<Client>> {
         let mut clients = Vec::new();
-        for _ in 0..self.args.sending.clients {
-            clients.push(connect(&self.address, &self.args.reading).await?);
+        for address in spread_connections(
+            &self.address,
+            self.args.sending.clients.into(),
+            self.args.sending.one_node,
+        )
+        .await
+        {
+            clients.push(connect(&address, &self.args.reading).await?);
         }
         Ok(clients)
     }

@@ -65,6 +65,8 @@ pub(crate) struct Wish {
     pub(crate) shim: Option<bool>,
     /// Number of log entries between two raft snapshots; `None` for the default.
     pub(crate) snapshot_entries: Option<u64>,
+    /// The zone of each data node that has one, by name.
+    pub(crate) zones: std::collections::BTreeMap<String, usize>,
     /// True for a secured cluster.
     pub(crate) secure: bool,
     /// Memory limit of each node.
@@ -200,6 +202,7 @@ impl Cluster {
             {
                 node.line.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
             }
+            node.line.extend(wish.zones.get(&node.name).map(|zone| format!("--zone=z{zone}")));
             node.environment.clone_from(&wish.environment);
             node.board = match &library {
                 Err(why) => Err(why.clone()),

@@ -23,7 +23,7 @@ use crate::{
 /// Time limit for all chunks to have all replicas without errors before a file is damaged.
 const READY_LIMIT: Duration = Duration::from_secs(45);
 /// Time limit for the repair of the damage before the next fault.
-const REPAIR_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const REPAIR_LIMIT: Duration = Duration::from_secs(120);
 /// Time for the cluster to find the damage during normal operation, before all files are checked.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -104,7 +104,7 @@ impl Nemesis {
         self.wait_whole(READY_LIMIT).await
     }
 
-    async fn wait_whole(&self, limit: Duration) -> anyhow::Result<()> {
+    pub(super) async fn wait_whole(&self, limit: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + limit;
         loop {
             let why = match self.cluster.whole(self.replication).await {

@@ -9,6 +9,13 @@ const FIRST_MS: u64 = 2_000;
 /// Percentage of faults that start before the previous one has ended.
 const OVERLAP_PERCENT: u64 = 30;
 
+const ZONES: usize = 3;
+
+/// Returns the zone of a node by its position among the `count` of its role. Neighbours share one.
+pub(crate) const fn zone_of(position: usize, count: usize) -> usize {
+    position * ZONES / count
+}
+
 macro_rules! kinds {
     ($($(#[doc = $about:literal])+ $name:ident = $text:literal in $class:ident,)+) => {
         /// A kind of fault.
@@ -44,6 +51,8 @@ kinds! {
     Kill = "kill" in Process,
     /// SIGKILL of all nodes at once, restarted later
     KillAll = "kill-all" in Process,
+    /// SIGKILL of all nodes in one of three zones, while writes and reads must go on
+    Zone = "zone" in Process,
     /// SIGSTOP of one node, SIGCONT later
     Pause = "pause" in Process,
     /// SIGTERM of one node, restarted later
@@ -151,7 +160,7 @@ impl Kind {
 
     /// Returns true if writes and reads must go on while the fault is active, and checker C21 verifies it.
     pub(crate) const fn must_serve(self) -> bool {
-        matches!(self, Self::Full | Self::Hang | Self::Heavy | Self::Lag)
+        matches!(self, Self::Full | Self::Hang | Self::Heavy | Self::Lag | Self::Zone)
     }
 
     /// Returns true if no other fault may be active at the same time.
@@ -367,6 +376,23 @@ fn duration(kind: Kind, rng: &mut Rng) -> u64 {
     }
 }
 
+fn draw_zone(frame: Frame<'_>, rng: &mut Rng) -> Target {
+    let zone = rng.range(0, ZONES as u64) as usize;
+    // Fewer nodes would lose their majority, or their only replicas.
+    let roles = [frame.access, frame.data].into_iter().filter(|names| names.len() >= ZONES);
+    Target::Nodes(
+        roles
+            .flat_map(|names| {
+                names
+                    .iter()
+                    .enumerate()
+                    .filter(|(at, _)| zone_of(*at, names.len()) == zone)
+                    .map(|(_, name)| name.clone())
+            })
+            .collect(),
+    )
+}
+
 fn target(kind: Kind, frame: Frame<'_>, rng: &mut Rng) -> Target {
     let everyone = || frame.access.iter().chain(frame.data).cloned().collect::<Vec<String>>();
     let one = |names: &[String], rng: &mut Rng| {
@@ -411,6 +437,7 @@ fn target(kind: Kind, frame: Frame<'_>, rng: &mut Rng) -> Target {
             names.truncate(2);
             Target::Nodes(names)
         }
+        Kind::Zone => draw_zone(frame, rng),
         Kind::Depose => Target::Leader,
         Kind::Roles | Kind::Crowd | Kind::Unread => one(frame.access, rng),
         Kind::KillAll | Kind::PowerAll | Kind::Roll => Target::Nodes(everyone()),

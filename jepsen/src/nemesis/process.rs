@@ -2,7 +2,11 @@
 
 use nix::sys::signal::Signal;
 
-use super::{Effect, Nemesis, plan::Event, plan::Kind, rest};
+use super::{
+    Effect, Nemesis,
+    plan::{Event, Kind, Trial},
+    rest,
+};
 use crate::cluster::{Node, STOP_LIMIT};
 
 impl Nemesis {
@@ -12,6 +16,11 @@ impl Nemesis {
             Kind::Freeze => self.freeze(event, nodes).await,
             Kind::Power | Kind::PowerAll => self.power(event, nodes).await,
             Kind::SyncError | Kind::WriteError => self.failing(event, nodes).await,
+            // After an earlier fault, the zone may have the only replica that is in sync.
+            Kind::Zone => {
+                self.wait_whole(super::disk::REPAIR_LIMIT).await?;
+                self.stop_and_start(event, nodes, Signal::SIGKILL).await
+            }
             Kind::Roll => self.roll(nodes).await,
             Kind::Swing => self.swing(event, nodes).await,
             Kind::Terminate => self.stop_and_start(event, nodes, Signal::SIGTERM).await,
@@ -50,7 +59,9 @@ impl Nemesis {
                 node.kill().await?;
             }
         }
+        let start_us = self.now_us();
         rest(event).await;
+        let trial = Trial { start_us, end_us: self.now_us() };
         for node in nodes {
             self.revive(node).await?;
         }
@@ -58,6 +69,9 @@ impl Nemesis {
         let mut proof = format!("{signal}: processes {before:?} ended, {after:?} were started");
         if killed > 0 {
             proof += &format!(", {killed} had to be killed after {STOP_LIMIT:?}");
+        }
+        if event.kind.must_serve() {
+            return Ok(Effect::of_trial(before != after, proof, trial));
         }
         Ok(if before == after { Effect::unseen(proof) } else { Effect::seen(proof) })
     }

@@ -10,3 +10,11 @@ pub(super) const WORKLOAD: Workload = Workload {
     conduct: ClientConduct::Patient,
     mix: &[(Kind::Insert, 45), (Kind::Read, 10), (Kind::Aggregate, 25), (Kind::Buckets, 20)],
 };
+
+/// The same, with clients that let the data nodes exchange even few rows.
+pub(crate) const EXCHANGE: Workload = Workload {
+    name: "exchange",
+    about: "groups for which the data nodes exchange rows, during inserts",
+    mix: &[(Kind::Insert, 40), (Kind::Read, 10), (Kind::Buckets, 50)],
+    ..WORKLOAD
+};

@@ -26,7 +26,7 @@
 //! | [`schedule`] | a user's job that logs its runs |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
-mod aggregate;
+pub(crate) mod aggregate;
 mod append;
 mod bank;
 pub(crate) mod caggs;
@@ -206,12 +206,13 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 36] = [
+pub(crate) const WORKLOADS: [Workload; 37] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
     edges::WORKLOAD,
     aggregate::WORKLOAD,
+    aggregate::EXCHANGE,
     retire::WORKLOAD,
     ddl::WORKLOAD,
     stream::WORKLOAD,

@@ -89,8 +89,15 @@ impl Catalog {
             Command::RegisterAccess { id, rpc, pg, flight, http } => {
                 self.register_access(*id, Endpoints { rpc, pg, flight, http }, step)
             }
-            Command::RegisterData { rid, name, disk, rpc, http, certificate } => {
-                let arrival = Arrival { name, disk: *disk, rpc, http, certificate: *certificate };
+            Command::RegisterData { rid, name, disk, rpc, http, certificate, zone } => {
+                let arrival = Arrival {
+                    name,
+                    disk: *disk,
+                    rpc,
+                    http,
+                    certificate: *certificate,
+                    zone: zone.as_deref(),
+                };
                 match rid {
                     None => self.register_new_data(arrival, step),
                     Some(rid) => self.register_known_data(*rid, arrival, step),
@@ -125,6 +132,8 @@ impl Catalog {
             Command::AdvanceTime { access, at_ms } => self.advance_time(*access, *at_ms, step),
             Command::RemoveAccess { id } => self.remove_access(*id, step),
             Command::SetHealth { rid, health } => self.set_health(*rid, *health, step),
+            Command::SetLearner { id, learner } => Ok(self.set_learner(*id, *learner, step)),
+            Command::SetZone { rid, zone } => self.set_zone(*rid, zone.as_deref(), step),
             Command::SetDiskState { rid, state } => self.set_disk_state(*rid, *state, step),
             Command::NodeReset { rid, disk, held } => self.reset_node(*rid, (*disk, held), step),
             Command::SetDraining { node, draining } => self.set_draining(node, *draining, step),

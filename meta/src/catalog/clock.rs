@@ -31,7 +31,7 @@ impl Catalog {
         if jumps { now } else { at_ms.max(now) }
     }
 
-    /// Records the clock of an access node, and advances log time if a majority agrees.
+    /// Records the clock of an access node, and advances log time if a majority of the voters agrees.
     pub(crate) fn advance_time(
         &mut self,
         access: AccessId,
@@ -42,10 +42,12 @@ impl Catalog {
             let message = format!("access node {access} is not known to this cluster");
             return Err(Reject::Identity(message));
         }
-        let living = self.access_nodes().count();
+        let living = self.access_nodes().filter(|node| !node.learner).count();
         let clocks = &mut self.counters.clocks;
-        clocks.retain(|other, _| self.access_nodes.get(other).is_some_and(|node| !node.retired));
         clocks.insert(access, at_ms);
+        clocks.retain(|other, _| {
+            self.access_nodes.get(other).is_some_and(|node| !node.retired && !node.learner)
+        });
         let near = |other: &u64| other.abs_diff(at_ms) <= JUMP_MAX_MS;
         let agreeing: Vec<u64> = clocks.values().copied().filter(near).collect();
         if agreeing.len() * 2 <= living {

@@ -58,6 +58,23 @@ pub enum Command {
         /// The certificate by which other nodes recognise it; `None` in an open cluster.
         #[serde(default)]
         certificate: Option<CertificateId>,
+        /// The zone of a new node. Only [`Self::SetZone`] changes that of a known one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        zone: Option<String>,
+    },
+    /// Records whether an access node lacks a vote in Raft.
+    SetLearner {
+        /// The node.
+        id: AccessId,
+        /// True if it has none.
+        learner: bool,
+    },
+    /// Changes the zone of a data node.
+    SetZone {
+        /// The node and the incarnation of its disk.
+        rid: Rid,
+        /// The new zone.
+        zone: Option<String>,
     },
     /// Creates a reference table.
     CreateTable {

@@ -46,6 +46,10 @@ impl fmt::Display for Command {
             }
             Self::BlockNewChunks(block) => block.fmt(f),
             Self::SetHealth { rid, health } => write!(f, "health {rid} {health}"),
+            Self::SetLearner { id, learner } => write!(f, "learner {id} {learner}"),
+            Self::SetZone { rid, zone } => {
+                write!(f, "zone {rid} {}", zone.as_deref().unwrap_or("-"))
+            }
             Self::SetDiskState { rid, state } => write!(f, "disk {rid} {state}"),
             Self::NodeReset { rid, disk, held } => {
                 write!(f, "reset {rid} disk={disk} {}", list(held))

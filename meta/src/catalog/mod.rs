@@ -62,6 +62,7 @@ pub use locks::{
     LockChange, LockClaim, LockEntry, LockId, LockKey, LockMode, LockOwner, LockQueue, LockReport,
     LockRequest,
 };
+pub use nodes::zone::check_zone;
 pub use nodes::{
     access::AccessNode,
     attach::{Detach, Notice},

@@ -5,3 +5,4 @@ pub(super) mod attach;
 pub(super) mod block;
 pub(super) mod data;
 mod replication_factor;
+pub(super) mod zone;

@@ -93,6 +93,8 @@ pub(crate) struct View {
     pub(crate) term: u64,
     /// The voters, with the addresses they had when the group was formed.
     pub(crate) voters: Vec<(AccessId, String)>,
+    /// The access nodes that follow the log without a vote.
+    pub(crate) learners: Vec<(AccessId, String)>,
 }
 
 /// Reason why a proposal has no answer.
@@ -248,14 +250,17 @@ impl Group {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
-        let address = |id: u64| membership.get_node(&id).map(|node| node.addr.clone());
+        let addressed = |id: u64| {
+            (
+                AccessId(id),
+                membership.get_node(&id).map(|node| node.addr.clone()).unwrap_or_default(),
+            )
+        };
         View {
             leader: metrics.current_leader.map(AccessId),
             term: metrics.vote.leader_id().term,
-            voters: membership
-                .voter_ids()
-                .map(|id| (AccessId(id), address(id).unwrap_or_default()))
-                .collect(),
+            voters: membership.voter_ids().map(addressed).collect(),
+            learners: membership.learner_ids().map(addressed).collect(),
         }
     }
 
@@ -382,6 +387,16 @@ impl Group {
     pub(crate) async fn add_learner(&self, id: AccessId, rpc: &str) -> Result<(), String> {
         let added = self.answered(self.raft.add_learner(id.0, BasicNode::new(rpc), false)).await?;
         added.map(drop).map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn has_learner(&self, id: AccessId) -> bool {
+        self.view().learners.iter().any(|learner| learner.0 == id)
+    }
+
+    pub(crate) async fn remove_learner(&self, id: AccessId) -> Result<(), String> {
+        let change = openraft::ChangeMembers::RemoveNodes([id.0].into());
+        let changed = self.answered(self.raft.change_membership(change, false)).await?;
+        changed.map(drop).map_err(|error| error.to_string())
     }
 
     /// Returns the number of entries that a node lacks, as the leader knows it.

@@ -6,7 +6,7 @@
 //! | Change | Chunks visited |
 //! |---|---|
 //! | row of a chunk, or a node's report about it | that chunk |
-//! | number of replicas that a hypertable wants, nodes of its buckets | the chunks of that table |
+//! | number of replicas that a table wants, its nodes, those of its buckets | the chunks of that table |
 //! | row of a data node, set of reporting disks, number of replicas that reference tables want, cluster version | all |
 //!
 //! The index depends on no clock and on no copy in progress. A chunk that waits for either stays unsettled, and every
@@ -96,12 +96,12 @@ impl ChunkIndex {
     /// Returns the number of replicas that each chunk of the table should have.
     pub(super) fn replicas_wanted(&self, catalog: &Catalog, table: &Table) -> usize {
         match &table.kind {
-            TableKind::Reference => self.reference_replicas,
+            TableKind::Reference => table.limit_copies(self.reference_replicas),
             TableKind::Hypertable(_) => catalog.replicas_wanted(table),
         }
     }
 
-    /// Returns true if the chunk has exactly the replicas that it should have, all of them intact and on healthy nodes.
+    /// Returns true if the chunk has exactly the replicas that it should have, all of them intact, on healthy nodes, and spread over the zones.
     pub(super) fn is_at_rest(&self, scene: &Scene<'_>, chunk: &Chunk) -> bool {
         let table = scene.catalog.table(chunk.table).expect("every chunk has a table");
         let is_healthy = |node: &DataNode| node.takes_rows() && !node.draining;
@@ -114,6 +114,7 @@ impl ChunkIndex {
             && chunk.left.is_empty()
             && chunk.in_sync.iter().all(is_sound)
             && chunk.in_sync.len() == self.replicas_wanted(scene.catalog, table)
+            && !scene.catalog.is_crowded(chunk, table)
     }
 
     /// Enters a chunk in the sets that it belongs to now, and removes it from the others.
@@ -150,9 +151,19 @@ impl ChunkIndex {
 
     /// Returns the chunks of the tables that want another number of replicas, or other nodes, than at the last update.
     fn chunks_with_changed_placement(&self, catalog: &Catalog) -> Vec<ChunkId> {
-        fn placement(catalog: &Catalog, id: TableId) -> Option<(usize, &[Vec<NodeId>])> {
+        fn placement(catalog: &Catalog, id: TableId) -> Option<impl PartialEq> {
             let table = catalog.table(id)?;
-            table.hypertable().map(|made| (catalog.replicas_wanted(table), made.buckets()))
+            Some((
+                table.copies,
+                table.hypertable().map(|made| {
+                    (
+                        catalog.replicas_wanted(table),
+                        made.buckets(),
+                        &made.data_nodes,
+                        &made.blocked,
+                    )
+                }),
+            ))
         }
         changed_keys(&self.catalog.tables, &catalog.tables)
             .filter(|id| placement(&self.catalog, *id) != placement(catalog, *id))

@@ -152,7 +152,9 @@ pub(super) async fn advance_seal(
         false => Command::Seal { chunk, epoch },
     };
     log_changed(propose(node, command).await, |_| {
-        format!("sealed chunk {chunk}, which lacks a replica; new rows go to a new chunk")
+        format!(
+            "sealed chunk {chunk}, which is full or lacks a replica; new rows go to a new chunk"
+        )
     });
 }
 

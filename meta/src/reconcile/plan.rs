@@ -9,8 +9,8 @@
 //! - Replicas on dead disks, and on disks that take no rows, leave the write sets, and damaged replicas are removed.
 //! - Replicas that missed no commit return.
 //! - Chunks that cannot be written, and those that receive rows and lack replicas, are sealed, so that their next
-//!   generation is created on healthy nodes.
-//! - Copies are made: for nodes that returned, chunks with too few replicas, orders, drained nodes, and rebalancing.
+//!   generation is created on healthy nodes. So are chunks that would grow too large to move.
+//! - Copies are made: for nodes that returned, chunks with too few replicas or zones, orders, drained nodes, and rebalancing.
 //! - Surplus replicas are removed.
 //!
 //! Independently of this, replicas are compressed or decompressed as requested.
@@ -36,10 +36,8 @@ use super::{
     rebalance::{self, MovePacing},
 };
 use crate::{
-    catalog::{
-        Catalog, Chunk, ChunkState, DataNode, DiskState, Health, Held, Order, Table, TableKind,
-    },
-    placement::{self, Candidate},
+    catalog::{Catalog, Chunk, ChunkState, DataNode, DiskState, Health, Held, Order, Table},
+    placement::{self, Candidate, Zones},
 };
 
 /// Maximum number of copies in which a node takes part at the same time, as source or target.
@@ -48,6 +46,8 @@ pub const COPIES_PER_NODE: usize = 2;
 pub(super) const CHUNKS_PER_COMMAND: usize = 4_096;
 /// Maximum number of chunks sealed in one round. Those that receive rows come first, then the newest.
 const SEALS_PER_ROUND: usize = 64;
+/// Size of a replica from which new rows go to the next generation. A copy of it takes 41 s at the default rate.
+pub(super) const CHUNK_BYTES_MAX: u64 = 4 << 30;
 /// Time for which a dead node is awaited before its replicas are copied elsewhere, in milliseconds.
 pub const DEAD_AFTER_MS: u64 = 5 * 60 * 1000;
 
@@ -118,7 +118,7 @@ pub struct Scene<'a> {
 impl Scene<'_> {
     /// Returns true if a copy of the chunk is in progress.
     pub(super) fn is_copying(&self, chunk: ChunkId) -> bool {
-        self.running.keys().any(|(running, _)| *running == chunk)
+        self.running.range((chunk, NodeId(0))..=(chunk, NodeId(u64::MAX))).next().is_some()
     }
 }
 
@@ -126,12 +126,22 @@ impl Scene<'_> {
 #[must_use]
 pub fn plan(scene: &Scene<'_>, index: &mut ChunkIndex) -> Vec<Action> {
     index.update(scene);
-    plan_unsettled(scene, index)
+    plan_unsettled(scene, index, COPIES_PER_NODE)
 }
 
 /// Returns the next actions, given an index that is up to date.
-pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Action> {
-    let planner = Planner { scene: *scene, index, dead: dead_nodes(scene), loads: OnceCell::new() };
+pub(super) fn plan_unsettled(
+    scene: &Scene<'_>,
+    index: &ChunkIndex,
+    copies_max: usize,
+) -> Vec<Action> {
+    let planner = Planner {
+        scene: *scene,
+        index,
+        dead: dead_nodes(scene),
+        loads: OnceCell::new(),
+        zones: scene.catalog.all_zones(),
+    };
     let (mut actions, mut joins) = (planner.shrinks(), Vec::new());
     let mut returns = BTreeMap::<Rid, Vec<Held>>::new();
     let mut seals: Vec<&Chunk> = Vec::new();
@@ -155,6 +165,7 @@ pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Actio
             actions.extend(planner.excess(chunk, table));
         }
     }
+    seals.extend(planner.full_chunks());
     seals.sort_by_key(|chunk| (!scene.hot.contains_key(&chunk.id), Reverse(chunk.id)));
     let seals = seals.into_iter().take(SEALS_PER_ROUND);
     actions.extend(seals.map(|chunk| Action::Seal { chunk: chunk.id, epoch: chunk.epoch }));
@@ -172,7 +183,7 @@ pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Actio
     } else if joins.is_empty() && scene.catalog.rebalancing().enabled {
         joins = rebalance::plan_moves(scene, index, &mut actions);
     }
-    actions.extend(planner.admit(joins));
+    actions.extend(planner.admit(joins, copies_max));
     actions.extend(compression::actions(scene, index.unsettled_chunks()));
     actions
 }
@@ -214,6 +225,7 @@ struct Planner<'a> {
     index: &'a ChunkIndex,
     /// Nodes that do not serve; true if they are no longer awaited.
     dead: BTreeMap<NodeId, bool>,
+    zones: Zones<'a>,
     /// Weight of each node, computed on first use.
     loads: OnceCell<BTreeMap<NodeId, u64>>,
 }
@@ -306,6 +318,27 @@ impl Planner<'_> {
         hot && lacks && awaited && takers() >= self.wanted(table)
     }
 
+    /// Returns the large chunks that receive rows, if their next generation can have all replicas.
+    fn full_chunks(&self) -> impl Iterator<Item = &Chunk> {
+        let catalog = self.scene.catalog;
+        let large = self
+            .scene
+            .hot
+            .keys()
+            .filter(|id| self.index.sizes.bytes_of(**id) >= Some(CHUNK_BYTES_MAX));
+        large.map(|id| self.index.visit(*id)).filter(move |chunk| {
+            let table = catalog.table(chunk.table).expect("every chunk has a table");
+            chunk.state == ChunkState::Open
+                && table.hypertable().is_some()
+                && self.index.is_at_rest(&self.scene, chunk)
+                && catalog
+                    .data_nodes()
+                    .filter(|node| catalog.takes_replicas_of(table, node))
+                    .count()
+                    >= self.wanted(table)
+        })
+    }
+
     /// Returns the number of in-sync replicas that can take rows now.
     fn writable(&self, chunk: &Chunk) -> usize {
         self.sound(chunk).filter(|rid| self.takes_rows(rid.node)).count()
@@ -367,38 +400,54 @@ impl Planner<'_> {
             }
         }
         let drains = chunk.in_sync.iter().any(|rid| self.draining(rid.node));
+        let is_settled = !drains
+            && chunk.joining.is_empty()
+            && staying == self.wanted(table)
+            && self.writable(chunk) == staying;
+        // The new replica makes one in the crowded zone surplus.
+        lacking += usize::from(
+            is_settled
+                && !self.scene.is_copying(chunk.id)
+                && self.scene.catalog.is_crowded(chunk, table),
+        );
         let reason = if drains { Reason::Drain } else { Reason::Repair };
         let targets = self.targets(chunk, table, &wishes, lacking);
         wishes.extend(targets.into_iter().map(|target| wish(target, reason)));
         wishes
     }
 
-    /// Chooses nodes for new replicas: first those of the chunk's bucket, then those with the fewest replicas of the
-    /// table.
+    /// Chooses nodes for new replicas: see [`placement::choose`].
     fn targets(&self, chunk: &Chunk, table: &Table, wishes: &[Wish], count: usize) -> Vec<Rid> {
         if count == 0 {
             return Vec::new();
         }
-        let attached = |node: &DataNode| match &table.kind {
-            TableKind::Reference => node.takes_rows() && !node.draining,
-            TableKind::Hypertable(made) => self.scene.catalog.takes_chunks_of(made, node),
-        };
         let free = |node: &&DataNode| {
             let wished = wishes.iter().any(|wish| wish.target.node == node.id());
-            attached(node) && !wished && chunk.members().all(|rid| rid.node != node.id())
+            self.scene.catalog.takes_replicas_of(table, node)
+                && !wished
+                && chunk.members().all(|rid| rid.node != node.id())
         };
         let replicas = |node| self.scene.catalog.replicas(table.id, node);
-        let candidates: Vec<Candidate> = self
-            .scene
-            .catalog
-            .data_nodes()
-            .filter(free)
-            .map(|node| Candidate { node: node.id(), replicas: replicas(node.id()) })
-            .collect();
         let hash = chunk.slices.get(1).map(|slice| slice.start().max(0));
-        let bucket = table.hypertable().map_or(&[][..], |made| made.bucket_nodes(hash));
-        let factor = u16::try_from(count).unwrap_or(u16::MAX);
-        let chosen = placement::choose(bucket, &candidates, factor);
+        let preferred = self.scene.catalog.preferred_nodes(table, hash);
+        let taken =
+            chunk.members().chain(wishes.iter().map(|wish| wish.target)).map(|rid| rid.node);
+        let taken: BTreeSet<NodeId> = taken.filter(|node| !self.draining(*node)).collect();
+        let taken = Vec::from_iter(taken);
+        let choose = |nodes: &mut dyn Iterator<Item = &DataNode>| {
+            let candidates = nodes
+                .filter(free)
+                .map(|node| Candidate { node: node.id(), replicas: replicas(node.id()) });
+            placement::choose(&preferred, &Vec::from_iter(candidates), count, &taken, &self.zones)
+        };
+        // Mostly the bucket's nodes suffice, which spares a visit to all others for each chunk.
+        let mut chosen = choose(&mut preferred.iter().filter_map(|id| self.node(*id)));
+        let all = [&taken[..], &chosen].concat();
+        if chosen.len() < count
+            || chosen.iter().any(|node| self.zones.count_neighbours(*node, &all) > 0)
+        {
+            chosen = choose(&mut self.scene.catalog.data_nodes());
+        }
         chosen.into_iter().filter_map(|id| self.node(id)).map(|node| node.rid).collect()
     }
 
@@ -432,11 +481,23 @@ impl Planner<'_> {
         let detached = |rid: &Rid| made.is_some_and(|made| !made.data_nodes.contains(&rid.node));
         let loads = self.loads.get_or_init(|| rebalance::loads(&self.scene, self.index));
         let load = |rid: &Rid| loads.get(&rid.node).copied().unwrap_or(0);
+        let nodes: Vec<NodeId> = self.sound(chunk).map(|rid| rid.node).collect();
         let worst = self.sound(chunk).max_by_key(|rid| {
             let leaves = self.draining(rid.node) || detached(rid) || !self.takes_rows(rid.node);
             let moved = self.scene.leaving.get(&id) == Some(&rid.node);
             let strays = self.scene.catalog.follows_bucket(chunk) && !bucket.contains(&rid.node);
-            (leaves, strays, moved, load(rid), !bucket.contains(&rid.node), rid.node)
+            // Reference tables stay together on the oldest nodes.
+            let age = table.copies.map(|_| rid.node);
+            (
+                leaves,
+                self.zones.count_neighbours(rid.node, &nodes),
+                age,
+                strays,
+                moved,
+                load(rid),
+                !bucket.contains(&rid.node),
+                rid.node,
+            )
         });
         worst.and_then(remove)
     }
@@ -486,7 +547,7 @@ impl Planner<'_> {
 
     /// Chooses a source for each copy, the most urgent ones and those of the busiest chunks first, within the limit of
     /// each node.
-    fn admit(&self, mut wishes: Vec<Wish>) -> Vec<Action> {
+    fn admit(&self, mut wishes: Vec<Wish>, copies_max: usize) -> Vec<Action> {
         let heat = |chunk: &ChunkId| self.scene.hot.get(chunk).copied().unwrap_or(0);
         wishes.sort_by_key(|wish| (wish.reason, Reverse(heat(&wish.chunk)), wish.chunk));
         let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -500,7 +561,7 @@ impl Planner<'_> {
             let under_way =
                 self.scene.running.contains_key(&key) || self.scene.failed.contains(&key);
             let busy = |node: NodeId| load.get(&node).copied().unwrap_or(0);
-            if under_way || busy(target.node) >= COPIES_PER_NODE {
+            if under_way || busy(target.node) >= copies_max {
                 continue;
             }
             let Some(row) = self.scene.catalog.chunk(chunk) else { continue };
@@ -509,7 +570,7 @@ impl Planner<'_> {
             let Some(source) = source else {
                 continue;
             };
-            if busy(source.node) >= COPIES_PER_NODE {
+            if busy(source.node) >= copies_max {
                 continue;
             }
             *load.entry(target.node).or_default() += 1;

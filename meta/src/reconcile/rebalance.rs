@@ -100,10 +100,16 @@ fn follow_bucket(scene: &Scene<'_>, index: &ChunkIndex, chunk: &Chunk) -> Option
     }
     let (_, nodes) = catalog.bucket_of(chunk)?;
     let table = catalog.table(chunk.table).and_then(Table::hypertable)?;
-    let source = *chunk.in_sync.iter().find(|rid| !nodes.contains(&rid.node))?;
-    let mut targets = nodes.iter().filter_map(|node| catalog.data_node(*node));
-    let target =
-        targets.find(|node| !chunk.has_member(node.rid) && catalog.takes_chunks_of(table, node))?;
+    let present: Vec<_> = chunk.nodes().collect();
+    let (source, target) =
+        chunk.in_sync.iter().filter(|rid| !nodes.contains(&rid.node)).find_map(|source| {
+            let target = nodes.iter().filter_map(|node| catalog.data_node(*node)).find(|node| {
+                !chunk.has_member(node.rid)
+                    && catalog.takes_chunks_of(table, node)
+                    && catalog.keeps_zones(&present, source.node, node.id())
+            });
+            Some(*source).zip(target)
+        })?;
     Some(Wish {
         chunk: chunk.id,
         target: target.rid,

@@ -148,7 +148,23 @@ async fn perform_plan(node: &Arc<MetaNode>, watch: &mut Watch, leads: Instant) -
 async fn judge_all(node: &Arc<MetaNode>, watch: &mut Watch, leads: Instant) -> bool {
     let image = node.image();
     watch.standing.observe(&image.catalog, leads.elapsed());
-    judge_nodes(node, &image, watch, leads).await | judge_disks(node, &image).await
+    judge_nodes(node, &image, watch, leads).await
+        | judge_disks(node, &image).await
+        | record_zones(node, &image).await
+}
+
+/// Records the zones that data nodes report. Returns true if one changed.
+async fn record_zones(node: &MetaNode, image: &Image) -> bool {
+    let mut changed = false;
+    for data in image.catalog.data_nodes().filter(|_| image.catalog.has_zones()) {
+        if let Some(command) = node.fleet().zone_change(data)
+            && propose(node, command).await.is_some()
+        {
+            changed = true;
+            tracing::info!("data node {} has changed its zone", data.name);
+        }
+    }
+    changed
 }
 
 /// Judges all data nodes. Returns true if the health of one changed.

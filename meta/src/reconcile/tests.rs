@@ -6,6 +6,7 @@ mod bench;
 mod buckets;
 mod default_factor;
 mod incremental;
+mod many_nodes;
 
 use std::{
     cell::RefCell,

@@ -30,6 +30,7 @@ impl ModelCatalog {
             rpc: none(),
             http: none(),
             certificate: None,
+            zone: None,
         });
         for to in 1..=ClusterVersion::CURRENT.0 {
             made.run(&Command::RaiseVersion { to: ClusterVersion(to) });

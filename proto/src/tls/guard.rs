@@ -28,7 +28,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 42] = [
+const METHODS: [(&str, &[Group]); 43] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -71,6 +71,7 @@ const METHODS: [(&str, &[Group]); 42] = [
     ("/hypertide.storage.Storage/Fetch", &[Data]),
     ("/hypertide.query.Fragments/Execute", &[Access]),
     ("/hypertide.query.Fragments/LookUp", &[Access]),
+    ("/hypertide.query.Fragments/TakeShare", &[Data]),
 ];
 
 /// Decides on the calls that arrive at the internal port of a secured node.

@@ -16,7 +16,7 @@ use datafusion::physical_plan::{
 };
 use hypertide_proto::error::{Code, RpcError};
 
-use super::{AnswerExec, AsofJoinExec, ChunkScanExec};
+use super::{AnswerExec, AsofJoinExec, ChunkScanExec, ShareWriterExec, exchange::ReceivedRowsExec};
 
 /// Refuses a received plan if it has an operator that push-down never sends.
 pub fn check_operators(plan: &dyn ExecutionPlan) -> Result<(), RpcError> {
@@ -29,6 +29,8 @@ pub fn check_operators(plan: &dyn ExecutionPlan) -> Result<(), RpcError> {
 
 fn is_sent(node: &dyn ExecutionPlan) -> bool {
     node.is::<ChunkScanExec>()
+        || node.is::<ReceivedRowsExec>()
+        || node.is::<ShareWriterExec>()
         || node.is::<AnswerExec>()
         || node.is::<FilterExec>()
         || node.is::<ProjectionExec>()

@@ -18,10 +18,13 @@ use hypertide_proto::error::{Code, RpcError};
 use hypertide_sql::functions::{check_zone_rules, decode_function, encode_function};
 use serde::{Deserialize, Serialize};
 
-use super::{AnswerExec, AsofCondition, AsofJoinExec, ChunkScanExec, ScanSpec, State};
+use super::{
+    AnswerExec, AsofCondition, AsofJoinExec, ChunkScanExec, ScanSpec, ShareWriterExec, State,
+    exchange::{ReceivedRowsExec, ShareAddress, ShareLayout},
+};
 
 /// Version of the encoding: DataFusion's major version times 100, plus a counter for Hypertide's operators and functions.
-pub const PLAN_VERSION: u32 = 5616;
+pub const PLAN_VERSION: u32 = 5617;
 /// Partitions of a received scan before it is bound. More than one, so that no operator above it assumes that a
 /// single partition holds all rows.
 const UNBOUND_PARTITIONS: usize = 2;
@@ -32,6 +35,9 @@ enum Node {
     Scan(Box<ScanSpec>),
     Answer(Vec<State>),
     AsofJoin(AsofCondition),
+    ShareWriter(ShareLayout),
+    /// An Arrow IPC stream follows.
+    ReceivedRows(Vec<ShareAddress>),
 }
 
 /// Encodes and decodes Hypertide's operators.
@@ -41,12 +47,12 @@ pub struct FragmentCodec;
 impl PhysicalExtensionCodec for FragmentCodec {
     fn try_decode(
         &self,
-        bytes: &[u8],
+        mut bytes: &[u8],
         inputs: &[Arc<dyn ExecutionPlan>],
         _context: &TaskContext,
         _converter: &dyn PhysicalProtoConverterExtension,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let node: Node = rmp_serde::from_slice(bytes)
+        let node: Node = rmp_serde::from_read(&mut bytes)
             .map_err(|error| DataFusionError::External(Box::new(error)))?;
         match (node, inputs) {
             (Node::Scan(spec), []) => {
@@ -58,6 +64,12 @@ impl PhysicalExtensionCodec for FragmentCodec {
             (Node::AsofJoin(condition), [left, right]) => {
                 AsofJoinExec::over([left, right].map(Arc::clone), condition)
             }
+            (Node::ShareWriter(layout), [input]) => {
+                ShareWriterExec::over(Arc::clone(input), layout)
+            }
+            (Node::ReceivedRows(shares), []) => {
+                ReceivedRowsExec::decode(bytes.to_vec().into(), shares)
+            }
             _ => internal_err!("a node of the fragment has the wrong inputs"),
         }
     }
@@ -68,17 +80,25 @@ impl PhysicalExtensionCodec for FragmentCodec {
         bytes: &mut Vec<u8>,
         _converter: &dyn PhysicalProtoConverterExtension,
     ) -> Result<()> {
+        let mut rest: &[u8] = &[];
         let node = if let Some(scan) = node.downcast_ref::<ChunkScanExec>() {
             Node::Scan(Box::new(scan.spec().clone()))
         } else if let Some(answer) = node.downcast_ref::<AnswerExec>() {
             Node::Answer(answer.states().to_vec())
         } else if let Some(join) = node.downcast_ref::<AsofJoinExec>() {
             Node::AsofJoin(join.condition.clone())
+        } else if let Some(writer) = node.downcast_ref::<ShareWriterExec>() {
+            Node::ShareWriter(writer.layout.clone())
+        } else if let Some(rows) = node.downcast_ref::<ReceivedRowsExec>() {
+            rest = &rows.sent;
+            Node::ReceivedRows(rows.shares.clone())
         } else {
             return not_impl_err!("{} cannot run on a data node", node.name());
         };
         rmp_serde::encode::write(bytes, &node)
-            .map_err(|error| DataFusionError::External(Box::new(error)))
+            .map_err(|error| DataFusionError::External(Box::new(error)))?;
+        bytes.extend_from_slice(rest);
+        Ok(())
     }
 
     fn try_encode_udf(&self, function: &ScalarUDF, bytes: &mut Vec<u8>) -> Result<()> {

@@ -11,5 +11,5 @@ mod suspects;
 
 pub use error_class::{fresh_snapshot_may_do, rpc_error};
 pub use latency_tracker::LatencyTracker;
-pub use plan_attempt::PlanAttempt;
+pub use plan_attempt::{AttemptTerms, FirstChunks, PlanAttempt, Queueing};
 pub use suspects::Suspects;

@@ -41,6 +41,7 @@ use hypertide_runtime::statistics::IndexCounters;
 
 use super::{
     ChunkScanExec, RemoteFragmentExec, StatementContext,
+    exchange::ReceivedRowsExec,
     failover::{
         answer_buffer::{AnswerBuffer, BufferedAnswer, Keep, Rows},
         error_class::{other_node_may_do, sql_error},
@@ -70,6 +71,9 @@ enum Gives {
 fn given_by(plan: &Arc<dyn ExecutionPlan>) -> Gives {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
         return if scan.spec().gives_all() { Gives::Rows } else { Gives::Made };
+    }
+    if let Some(received) = plan.downcast_ref::<ReceivedRowsExec>() {
+        return if received.shares.is_empty() { Gives::Rows } else { Gives::Made };
     }
     if plan.fetch().is_some() {
         return Gives::Made;
@@ -167,7 +171,7 @@ impl RemoteFragmentExec {
         let mut indexed = None;
         for spec in self.scans().iter().map(|scan| scan.spec()) {
             let names: Vec<String> = spec.used_indexes().into_iter().map(str::to_owned).collect();
-            if partition == 0 {
+            if partition == 0 && !self.is_frozen {
                 statistics.count_in_table(database, spec.table, |table| table.scans += 1);
                 statistics.count_in_indexes(
                     database,
@@ -260,7 +264,7 @@ impl RemoteFragmentExec {
         tokio::select! {
             biased;
             kept = &mut opening => match kept {
-                Err(error) if other_node_may_do(&error) => {
+                Err(error) if other_node_may_do(&error) && error.code != Code::Version => {
                     self.note_failure(&statement, node, &error);
                     rival.await
                 }
@@ -276,6 +280,30 @@ impl RemoteFragmentExec {
                 },
             },
         }
+    }
+
+    /// Runs the fragment for one share of an exchange, and buffers the whole answer. No other node can take over, since the share is gone.
+    pub(super) async fn run_share(
+        self: Arc<Self>,
+        partition: usize,
+        node: NodeId,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let statement = StatementContext::of(context.session_config())?;
+        let piece = Piece {
+            fragment: Fragment { node, chunks: Vec::new() },
+            gives: Gives::Made,
+            partition,
+            number: 0,
+        };
+        let plan = self.encode(&piece.fragment)?;
+        let kept = tokio::select! {
+            biased;
+            kept = self.ask(&statement, &piece, plan, &context) => kept,
+            _ = silent(&statement, node) => Err(RpcError::new(Code::Unavailable, "the data node does not respond")),
+        };
+        let kept = kept.map_err(|error| sql_error(self.node_name(node), error))?;
+        self.pass_on(&piece, Ok(kept), &context)
     }
 
     /// Resolves when a slow node is silent and a plan without it will follow, which may never happen.
@@ -308,7 +336,14 @@ impl RemoteFragmentExec {
         context: &TaskContext,
     ) -> Result<BufferedAnswer, RpcError> {
         let place = Place { reports: self.reports().clone(), at: (piece.partition, piece.number) };
-        let rows = send(statement, &self.with_references(&piece.fragment), plan, place).await?;
+        let rows = send(
+            statement,
+            &self.with_references(&piece.fragment),
+            plan,
+            place,
+            self.open_answers.clone(),
+        )
+        .await?;
         let keep = match piece.gives {
             _ if !piece.replicated() => Keep::Little,
             Gives::Made => Keep::Whole,
@@ -360,12 +395,34 @@ impl RemoteFragmentExec {
         let node = piece.fragment.node;
         if other_node_may_do(&error) {
             self.note_failure(statement, node, &error);
+            if error.code == Code::Version && !self.is_frozen {
+                return Ok(self.bypass_release(piece.fragment.clone(), Arc::clone(context)));
+            }
             if let Some(plan) = self.elsewhere(&piece.fragment, Slow::Silent) {
                 return plan.execute(0, Arc::clone(context));
             }
             self.request_new_plan(&piece.fragment, statement);
         }
         Err(sql_error(self.node_name(node), error))
+    }
+
+    /// Leaves a fragment to replicas that can run its plan, or else to this node.
+    fn bypass_release(
+        &self,
+        fragment: Fragment,
+        context: Arc<TaskContext>,
+    ) -> SendableRecordBatchStream {
+        let own = self.clone();
+        let rows = async move {
+            if let Some(plan) = own.elsewhere(&fragment, Slow::Silent) {
+                match first_of(plan, Arc::clone(&context)).await {
+                    Err(error) if other_node_may_do(&crate::rpc_error(&error)) => {}
+                    rows => return rows,
+                }
+            }
+            own.run_locally(&fragment, &context)
+        };
+        Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::once(rows).try_flatten()))
     }
 
     /// Makes other statements avoid a failed node, unless the failure concerns this snapshot only.

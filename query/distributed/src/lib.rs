@@ -16,11 +16,13 @@
 mod allowed_operators;
 mod asof_join;
 mod codec;
+mod exchange;
 mod explain;
 mod failover;
 mod fragment_stream;
 pub mod lookup;
 mod own_rows;
+mod own_task;
 mod plan_children;
 mod plan_recorder;
 mod remote_fragment;
@@ -41,17 +43,22 @@ mod yield_exec;
 pub use allowed_operators::check_operators;
 pub use asof_join::{AsofCondition, AsofDirection, AsofJoinExec};
 pub use codec::{FragmentCodec, PLAN_VERSION};
+pub use exchange::{ExchangeExec, KeptShares, ShareStore, ShareWriterExec};
 pub use explain::{explain_lines, plan_lines};
-pub use failover::{LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, rpc_error};
+pub use failover::{
+    AttemptTerms, FirstChunks, LatencyTracker, PlanAttempt, Queueing, Suspects,
+    fresh_snapshot_may_do, rpc_error,
+};
 pub use own_rows::OwnRows;
+pub use own_task::in_own_task;
 pub use plan_recorder::{ExplainedPart, PlanRecorder};
-pub use remote_fragment::{RemoteFragmentExec, Spread};
+pub use remote_fragment::{LocalRules, RemoteFragmentExec, Spread};
 pub use run_aggregate::{RunAggregateExec, takes_first_row};
 pub use scan::{
-    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, JoinKeysExec, KeyFilter,
-    KeyMatch, NearestRows, PageStart, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec,
-    ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets, bind, count_rows,
-    fixes_value, partition_scans, scanned_field,
+    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, FROZEN_VERSION, FrozenScan,
+    JoinKeysExec, KeyFilter, KeyMatch, NearestRows, PageStart, ScanIndex, ScanOrder, ScanPlan,
+    ScanRows, ScanSpec, ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets,
+    bind, count_rows, fixes_value, partition_scans, scanned_field,
 };
 pub use series_index::{SeriesIndex, as_integers, is_countable};
 pub use snapshot::Snapshot;

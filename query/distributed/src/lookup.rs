@@ -100,7 +100,8 @@ impl LookupShape {
         };
         let rows = LookupRows { wanted, chunks: fragment.chunks.iter().map(scanned).collect() };
         let scan_rows = rmp_serde::to_vec(&rows).map_err(internal)?.into();
-        let encoded = EncodedFragment { plan: self.plan.clone(), scan_rows };
+        let encoded =
+            EncodedFragment { version: crate::PLAN_VERSION, plan: self.plan.clone(), scan_rows };
         let asking = ask_replicas(statement, fragment, &encoded);
         let reply = tokio::time::timeout_at(statement.deadline.into(), asking).await;
         let ExecuteReply { header, body, metrics } = reply.map_err(|_| out_of_time())??;

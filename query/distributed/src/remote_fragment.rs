@@ -2,6 +2,8 @@
 //!
 //! All nodes run the same fragment; only the chunks of its scans differ. `fragment_stream.rs` has the execution and the failover.
 
+mod local_run;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -30,8 +32,14 @@ use datafusion::{
 use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use hypertide_proto::ids::NodeId;
 
+pub use self::local_run::LocalRules;
 use super::{
-    ChunkScanExec, FragmentCodec, ScanPlan, ScanRows, StatementContext,
+    ChunkScanExec, ExchangeExec, FROZEN_VERSION, FragmentCodec, FrozenScan, PLAN_VERSION, ScanPlan,
+    ScanRows, ShareWriterExec, StatementContext,
+    exchange::{
+        ReceivedRowsExec,
+        coordinator::{OpenAnswers, WaitingPartitions},
+    },
     failover::hedge::Slow,
     fragment_stream::{Reports, is_repeatable},
     request::NodeReport,
@@ -78,6 +86,11 @@ pub struct RemoteFragmentExec {
     failed: BTreeSet<NodeId>,
     /// True if it was started because another node is late. It then starts no second attempt for lateness itself.
     rival: bool,
+    /// True if it is a scan that travels in the frozen form.
+    pub(crate) is_frozen: bool,
+    /// For the source of an exchange.
+    pub(crate) open_answers: Option<OpenAnswers>,
+    pub(crate) waiting: Arc<WaitingPartitions>,
     reports: Reports,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
@@ -102,6 +115,9 @@ impl RemoteFragmentExec {
             spread: Spread::Any,
             failed: BTreeSet::new(),
             rival: false,
+            is_frozen: false,
+            open_answers: None,
+            waiting: Arc::default(),
             reports: Reports::default(),
             properties,
             metrics: ExecutionPlanMetricsSet::new(),
@@ -112,7 +128,51 @@ impl RemoteFragmentExec {
     pub fn with_inner(&self, inner: Arc<dyn ExecutionPlan>, spread: Spread) -> Self {
         let properties = properties_of(&inner, self.fragments.len());
         let spread = self.spread.max(spread);
-        Self { inner, template: None, spread, properties, ..self.clone() }
+        Self { inner, template: None, waiting: Arc::default(), spread, properties, ..self.clone() }
+    }
+
+    /// Returns a fragment without chunks, which reads one share of its exchanges for each entry of `nodes`.
+    pub fn over_shares(&self, inner: Arc<dyn ExecutionPlan>, nodes: &[NodeId]) -> Self {
+        let fragments =
+            nodes.iter().map(|node| Fragment { node: *node, chunks: Vec::new() }).collect();
+        self.on_nodes(fragments).with_inner(inner, Spread::Any)
+    }
+
+    /// Returns a new fragment with the settings of this one.
+    fn on_nodes(&self, fragments: Vec<Fragment>) -> Self {
+        Self {
+            fragments,
+            references: Vec::new(),
+            excluded: 0,
+            spread: Spread::Any,
+            failed: BTreeSet::new(),
+            reports: Reports::default(),
+            metrics: ExecutionPlanMetricsSet::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the fragment with a [`ShareWriterExec`] on top. Its receipts do not count as rows.
+    pub(crate) fn as_source(
+        &self,
+        writer: Arc<dyn ExecutionPlan>,
+        answers: &OpenAnswers,
+    ) -> Arc<dyn ExecutionPlan> {
+        Arc::new(Self {
+            open_answers: Some(answers.clone()),
+            metrics: ExecutionPlanMetricsSet::new(),
+            ..self.with_inner(writer, Spread::Any)
+        })
+    }
+
+    /// Returns true if another node could read each chunk.
+    pub fn is_replicated(&self) -> bool {
+        chunks_read(&self.fragments).all(|chunk| chunk.replicas.len() > 1)
+    }
+
+    /// Returns false for a fragment that reads the shares of an exchange.
+    pub fn has_chunks(&self) -> bool {
+        chunks_read(&self.fragments).next().is_some()
     }
 
     /// Returns the same fragment over other rows; see [`ChunkScanExec::with_rows`].
@@ -131,7 +191,7 @@ impl RemoteFragmentExec {
 
     /// Returns true if the fragment reads only reference tables.
     pub fn is_reference(&self) -> bool {
-        chunks_read(&self.fragments).all(|chunk| chunk.time.is_none())
+        self.has_chunks() && chunks_read(&self.fragments).all(|chunk| chunk.time.is_none())
     }
 
     /// Returns true if the fragment gives the same rows on every replica.
@@ -146,9 +206,17 @@ impl RemoteFragmentExec {
             .try_fold(self.clone(), |both, chunk| both.with_reference(chunk))
     }
 
+    /// Returns true if each node reads all chunks of a fragment of reference tables.
+    pub fn reads_chunks_of(&self, other: &Self) -> bool {
+        let own = || self.references.iter().chain(chunks_read(&self.fragments));
+        chunks_read(&other.fragments)
+            .chain(&other.references)
+            .all(|chunk| own().any(|own| own.id == chunk.id))
+    }
+
     /// Returns a fragment whose nodes also read a reference table; `None` if one of them has no replica of it in sync.
     fn with_reference(&self, reference: &ScanChunk) -> Option<Self> {
-        let mut both = self.clone();
+        let mut both = self.has_chunks().then(|| self.clone())?;
         both.references.push(reference.clone());
         for chunk in both.fragments.iter_mut().flat_map(|fragment| &mut fragment.chunks) {
             // Only a node with both can take over.
@@ -163,6 +231,7 @@ impl RemoteFragmentExec {
     /// Returns a fragment that also reads the chunks of another one, equal buckets on the same node; `None` if they do not
     /// lie so.
     pub fn with_buckets_of(&self, other: &Self) -> Option<Self> {
+        (self.has_chunks() && other.has_chunks()).then_some(())?;
         let all = || self.fragments.iter().chain(&other.fragments);
         let chunks: Vec<ScanChunk> = all().flat_map(|fragment| fragment.chunks.clone()).collect();
         // Nodes that neither side has chosen may have failed.
@@ -190,18 +259,37 @@ impl RemoteFragmentExec {
 
     /// Returns true if each chunk may be requested separately.
     pub(super) fn is_divisible(&self) -> bool {
-        self.spread == Spread::Any || self.scans().len() == 1
+        self.spread == Spread::Any
+            || (self.scans().len() == 1 && self.operators::<ReceivedRowsExec>().is_empty())
     }
 
     /// Returns the scans of the fragment's plan.
     pub fn scans(&self) -> Vec<&ChunkScanExec> {
-        let mut scans = Vec::new();
+        self.operators()
+    }
+
+    /// Returns the places at which the fragment reads others.
+    pub fn exchanges(&self) -> Vec<&ExchangeExec> {
+        self.operators()
+    }
+
+    fn operators<T: ExecutionPlan>(&self) -> Vec<&T> {
+        let mut found = Vec::new();
         let mut open = vec![&self.inner];
         while let Some(node) = open.pop() {
-            scans.extend(node.downcast_ref::<ChunkScanExec>());
+            found.extend(node.downcast_ref::<T>());
             open.extend(node.children());
         }
-        scans
+        found
+    }
+
+    /// Returns the plan as a data node gets it, but without the rows of other fragments.
+    pub fn without_sources(&self) -> Result<Arc<dyn ExecutionPlan>> {
+        let inputs = self
+            .exchanges()
+            .into_iter()
+            .map(|own| Ok((own, ReceivedRowsExec::of_shares(&own.schema(), Vec::new())?)));
+        Ok(self.with_received(&inputs.collect::<Result<Vec<_>>>()?)?.inner)
     }
 
     /// Returns the fragment's plan with other scans.
@@ -221,10 +309,22 @@ impl RemoteFragmentExec {
     /// Encodes the plan with the chunks of one node.
     pub(super) fn encode(&self, fragment: &Fragment) -> Result<EncodedFragment> {
         let chunks = self.with_references(fragment).chunks;
+        if let Some(scan) = self.inner.downcast_ref::<ChunkScanExec>().filter(|_| self.is_frozen) {
+            let plan = FrozenScan::of(scan.spec_for_node(&chunks)).encode()?.into();
+            return Ok(EncodedFragment { version: FROZEN_VERSION, plan, scan_rows: Bytes::new() });
+        }
         let encode = |plan| physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec);
         let (Some(template), [scan]) = (&self.template, &self.scans()[..]) else {
-            let plan = self.map_scans(|scan| scan.with_similar(scan.spec_for_node(&chunks)))?;
-            return Ok(EncodedFragment { plan: encode(plan)?, scan_rows: Bytes::new() });
+            let mut plan = self.map_scans(|scan| scan.with_similar(scan.spec_for_node(&chunks)))?;
+            if let Some(mut writer) = plan.downcast_ref::<ShareWriterExec>().cloned() {
+                writer.layout.node = fragment.node;
+                plan = Arc::new(writer);
+            }
+            return Ok(EncodedFragment {
+                version: PLAN_VERSION,
+                plan: encode(plan)?,
+                scan_rows: Bytes::new(),
+            });
         };
         let plan = match template.get() {
             Some(plan) => plan,
@@ -235,7 +335,7 @@ impl RemoteFragmentExec {
             }
         };
         let scan_rows = TemplateRows::encode(scan.spec_for_node(&chunks))?;
-        Ok(EncodedFragment { plan: plan.clone(), scan_rows })
+        Ok(EncodedFragment { version: PLAN_VERSION, plan: plan.clone(), scan_rows })
     }
 
     /// Returns true if further operators may be pushed into the fragment.
@@ -410,7 +510,14 @@ impl ExecutionPlan for RemoteFragmentExec {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        Arc::new(self.clone()).run(partition, context)
+        match self.exchanges().is_empty() {
+            true => Arc::new(self.clone()).run(partition, context),
+            false => Ok(self.clone().run_with_sources(partition, context)),
+        }
+    }
+
+    fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(Arc::new(Self { waiting: Arc::default(), ..Arc::unwrap_or_clone(self) }))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {

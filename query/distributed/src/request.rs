@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Instant};
 
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
-use futures::{Stream, StreamExt, stream};
+use futures::{
+    Stream, StreamExt, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
 use hypertide_meta::catalog::DatabaseId;
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -14,8 +17,8 @@ use hypertide_runtime::statistics::NodeStatistics;
 use tonic::{Status, Streaming};
 
 use super::{
-    PLAN_VERSION, StatementContext, failover::answer_buffer::Rows, fragment_stream::Place,
-    route::Fragment, template::EncodedFragment,
+    StatementContext, exchange::coordinator::OpenAnswers, failover::answer_buffer::Rows,
+    fragment_stream::Place, route::Fragment, template::EncodedFragment,
 };
 
 /// Metrics of one node for a fragment or a piece of it.
@@ -57,6 +60,7 @@ fn sum(one: FragmentMetrics, other: FragmentMetrics) -> FragmentMetrics {
         extents_cached: one.extents_cached + other.extents_cached,
         temp_files: one.temp_files + other.temp_files,
         temp_bytes: one.temp_bytes + other.temp_bytes,
+        keeps_shares: false,
     }
 }
 
@@ -66,6 +70,7 @@ pub(super) async fn send(
     fragment: &Fragment,
     plan: EncodedFragment,
     place: Place,
+    keeper: Option<OpenAnswers>,
 ) -> Result<Rows, RpcError> {
     let started = Instant::now();
     let deadline = tokio::time::Instant::from_std(statement.deadline);
@@ -73,8 +78,8 @@ pub(super) async fn send(
     let node = image.catalog.data_node(fragment.node).ok_or_else(|| {
         RpcError::new(Code::NotFound, format_args!("data node {} does not exist", fragment.node))
     })?;
-    let messages =
-        messages_until(open(statement, (fragment, &node.rpc), plan, deadline).await?, deadline);
+    let answer = open(statement, (fragment, &node.rpc), plan, deadline).await?;
+    let messages = messages_until(whole_answer(answer, keeper), deadline);
     let mut report = NodeReport::default();
     let statistics = Arc::clone(&statement.statistics);
     let database = image.catalog.database_id();
@@ -164,7 +169,7 @@ pub(super) fn request(
         snapshot: statement.snapshot.csn.0,
         own_txn: own.map(|own| own.txn().into()),
         own_parts: own_parts.collect(),
-        plan_version: PLAN_VERSION,
+        plan_version: plan.version,
         plan: plan.plan,
         scan_rows: plan.scan_rows,
         access_rpc: statement.catalog.rpc(),
@@ -176,14 +181,40 @@ pub(super) fn request(
     })
 }
 
+/// Returns the messages of an answer, and an error if it ends before its metrics. One that must stay open goes to `keeper`.
+pub(crate) fn whole_answer(
+    answer: Streaming<ExecuteReply>,
+    keeper: Option<OpenAnswers>,
+) -> BoxStream<'static, Result<ExecuteReply, Status>> {
+    let messages = stream::try_unfold(Some((answer, keeper, false)), |state| async move {
+        let Some((mut answer, keeper, is_whole)) = state else { return Ok(None) };
+        match (answer.message().await?, keeper) {
+            (Some(last), Some(keeper)) if last.metrics.is_some() => {
+                keeper.keep(answer);
+                Ok(Some((last, None)))
+            }
+            (Some(message), keeper) => {
+                let is_whole = message.metrics.is_some();
+                Ok(Some((message, Some((answer, keeper, is_whole)))))
+            }
+            (None, _) if is_whole => Ok(None),
+            (None, _) => {
+                Err(RpcError::new(Code::Unavailable, "the answer of the data node ended early")
+                    .into())
+            }
+        }
+    });
+    messages.boxed()
+}
+
 /// Returns the messages, with an error if the next one does not arrive before the deadline.
 fn messages_until(
-    messages: Streaming<ExecuteReply>,
+    messages: BoxStream<'static, Result<ExecuteReply, Status>>,
     deadline: tokio::time::Instant,
 ) -> impl Stream<Item = Result<ExecuteReply, Status>> + Send {
     stream::unfold(Some(messages), move |messages| async move {
         let mut messages = messages?;
-        match tokio::time::timeout_at(deadline, messages.message()).await {
+        match tokio::time::timeout_at(deadline, messages.try_next()).await {
             Ok(Ok(Some(message))) => Some((Ok(message), Some(messages))),
             Ok(Ok(None)) => None,
             Ok(Err(status)) => Some((Err(status), None)),
@@ -196,7 +227,7 @@ pub(super) fn out_of_time() -> RpcError {
     RpcError::new(Code::DeadlineExceeded, "the data node did not answer in time")
 }
 
-fn flight_error(error: FlightError) -> RpcError {
+pub(crate) fn flight_error(error: FlightError) -> RpcError {
     match error {
         FlightError::Tonic(status) => RpcError::from(*status),
         other => RpcError::new(Code::Internal, other),

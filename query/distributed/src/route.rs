@@ -5,13 +5,16 @@
 //!   lie on one node each.
 //! - The choice depends on the chunks alone and spreads them evenly, so equal statements read from the same nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hypertide_meta::catalog::{Chunk, Rule, Table, TableKind};
 use hypertide_proto::{
     ids::{ChunkId, Csn, NodeId},
     time::TimeRange,
 };
+
+/// Number of buckets or single chunks beyond which the first choice is even enough.
+const EVENED_GROUPS_MAX: usize = 1024;
 
 /// A chunk to be scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,19 +79,23 @@ pub fn route(chunks: &[ScanChunk], except: &BTreeSet<NodeId>) -> Result<Vec<Frag
     for chunk in chunks {
         buckets.entry(chunk.bucket).or_default().push(chunk);
     }
-    let mut load: BTreeMap<NodeId, Vec<ScanChunk>> = BTreeMap::new();
-    for (bucket, members) in buckets {
-        let common = common_replicas(&members, except);
-        match least_loaded(&common, &load).filter(|_| bucket.is_some()) {
-            Some(node) => load.entry(node).or_default().extend(members.into_iter().cloned()),
-            None => {
-                for chunk in members {
-                    let allowed = common_replicas(&[chunk], except);
-                    let node = least_loaded(&allowed, &load).ok_or(Unreadable(chunk.id))?;
-                    load.entry(node).or_default().push(chunk.clone());
-                }
+    let mut assignment = ReadAssignment::default();
+    for (bucket, members) in &buckets {
+        if bucket.is_none() || !assignment.add(members, except) {
+            for chunk in members {
+                assignment
+                    .add(std::slice::from_ref(chunk), except)
+                    .then_some(())
+                    .ok_or(Unreadable(chunk.id))?;
             }
         }
+    }
+    if assignment.groups.len() <= EVENED_GROUPS_MAX {
+        while assignment.relieve_busiest() {}
+    }
+    let mut load: BTreeMap<NodeId, Vec<ScanChunk>> = BTreeMap::new();
+    for group in assignment.groups {
+        load.entry(group.node).or_default().extend(group.chunks.iter().copied().cloned());
     }
     let fragment = |(node, mut chunks): (NodeId, Vec<ScanChunk>)| {
         chunks.sort_by_key(|chunk| chunk.id);
@@ -106,12 +113,73 @@ fn common_replicas(chunks: &[&ScanChunk], except: &BTreeSet<NodeId>) -> BTreeSet
     sets.reduce(|a, b| a.intersection(&b).copied().collect()).unwrap_or_default()
 }
 
-/// Returns the node with the fewest assigned chunks so far, the first of equals.
-fn least_loaded(
-    nodes: &BTreeSet<NodeId>,
-    load: &BTreeMap<NodeId, Vec<ScanChunk>>,
-) -> Option<NodeId> {
-    nodes.iter().copied().min_by_key(|node| load.get(node).map_or(0, Vec::len))
+/// Groups of chunks with the nodes that read them.
+#[derive(Default)]
+struct ReadAssignment<'a> {
+    groups: Vec<ReadGroup<'a>>,
+    /// Number of chunks of each node that could read some.
+    loads: BTreeMap<NodeId, usize>,
+}
+
+struct ReadGroup<'a> {
+    chunks: &'a [&'a ScanChunk],
+    replicas: BTreeSet<NodeId>,
+    node: NodeId,
+}
+
+impl<'a> ReadAssignment<'a> {
+    /// Gives a group to the node with the fewest chunks so far, the first of equals. Returns false if no node has all.
+    fn add(&mut self, chunks: &'a [&'a ScanChunk], except: &BTreeSet<NodeId>) -> bool {
+        let replicas = common_replicas(chunks, except);
+        let Some(node) =
+            replicas.iter().copied().min_by_key(|node| *self.loads.entry(*node).or_default())
+        else {
+            return false;
+        };
+        *self.loads.entry(node).or_default() += chunks.len();
+        self.groups.push(ReadGroup { chunks, replicas, node });
+        true
+    }
+
+    /// Passes groups along a chain of replicas, so that the busiest node and all those of the chain end below its load. Returns false
+    /// if there is no such chain.
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "every replica has a load, and the positions are those of groups"
+    )]
+    fn relieve_busiest(&mut self) -> bool {
+        let Some((&busiest, &most)) = self.loads.iter().max_by_key(|(_, load)| **load) else {
+            return false;
+        };
+        // For each node that the search has reached, the group that it would get.
+        let mut gets = BTreeMap::<NodeId, usize>::new();
+        let mut open = VecDeque::from([(busiest, most)]);
+        while let Some((mut node, load)) = open.pop_front() {
+            if load < most {
+                while let Some(at) = gets.remove(&node) {
+                    let group = &mut self.groups[at];
+                    *self.loads.entry(node).or_default() += group.chunks.len();
+                    node = std::mem::replace(&mut group.node, node);
+                    *self.loads.entry(node).or_default() -= group.chunks.len();
+                }
+                return true;
+            }
+            for (at, group) in self
+                .groups
+                .iter()
+                .enumerate()
+                .filter(|(_, own)| own.node == node && load - own.chunks.len() < most)
+            {
+                for next in group.replicas.iter().filter(|next| **next != busiest) {
+                    gets.entry(*next).or_insert_with(|| {
+                        open.push_back((*next, self.loads[next] + group.chunks.len()));
+                        at
+                    });
+                }
+            }
+        }
+        false
+    }
 }
 
 /// Returns true if every value of the hash column is read from one node only.
@@ -214,6 +282,22 @@ mod tests {
         let fragments = route(&chunks, &BTreeSet::new()).expect("each has a replica");
         assert_eq!(fragments.len(), 3);
         assert!(buckets_apart(&fragments));
+    }
+
+    #[test]
+    fn each_node_of_a_ring_reads_one_bucket_whatever_the_order_of_names() {
+        for count in 2..30 {
+            let mut ring = Vec::from_iter(1..=count);
+            ring.sort_by_key(u64::to_string);
+            let chunks = (0..ring.len()).map(|at| {
+                chunk(
+                    at as u64,
+                    Some((at as i64, at as i64 + 1)),
+                    &[ring[at], ring[(at + 1) % ring.len()]],
+                )
+            });
+            assert_eq!(route(&Vec::from_iter(chunks), &BTreeSet::new()).unwrap().len(), ring.len());
+        }
     }
 
     #[test]

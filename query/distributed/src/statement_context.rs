@@ -8,7 +8,10 @@ use datafusion::{
 };
 use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
-use hypertide_runtime::{statistics::NodeStatistics, worker_pool::WorkerPool};
+use hypertide_runtime::{
+    admission::AdmissionQueue, backends::Backend, statistics::NodeStatistics,
+    worker_pool::WorkerPool,
+};
 use hypertide_storage::ScanShortcuts;
 
 use super::{LatencyTracker, PlanAttempt, PlanRecorder, SnapshotLease, Suspects, TableUses};
@@ -30,6 +33,9 @@ pub struct StatementContext {
     pub statistics: Arc<NodeStatistics>,
     /// Threads that plan and run the statement.
     pub queries: Arc<WorkerPool>,
+    pub admission: Arc<AdmissionQueue>,
+    /// The entry of the session in `pg_stat_activity`.
+    pub backend: Option<Arc<Backend>>,
     /// Accounts for the plans of the statement until it ends.
     pub plans: Arc<MemoryReservation>,
     /// True if slow fragments are also sent to a second replica.
@@ -52,6 +58,8 @@ pub struct StatementContext {
     pub uses_indexes: bool,
     /// True if the planner may sample tables and order joins by their rows.
     pub uses_statistics: bool,
+    /// Number of rows from which data nodes exchange them; `None` for never.
+    pub exchange_rows: Option<u64>,
     /// The ways in which scans may skip blocks.
     pub shortcuts: ScanShortcuts,
     /// True if the statement uses the plan cache.

@@ -19,6 +19,7 @@ use super::{ChunkScanExec, ScanIndex, ScanSpec, fixes_value, scan::ScannedChunk}
 /// A fragment as it is sent to one data node.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedFragment {
+    pub(crate) version: u32,
     pub(super) plan: Bytes,
     /// The [`TemplateRows`] if the plan is a template; otherwise empty.
     pub(super) scan_rows: Bytes,

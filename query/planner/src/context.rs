@@ -40,7 +40,9 @@ use datafusion::{
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
 };
-use hypertide_distributed::{OwnRows, PlanAttempt, PlanRecorder, Snapshot, StatementContext};
+use hypertide_distributed::{
+    LocalRules, OwnRows, PlanAttempt, PlanRecorder, ShareStore, Snapshot, StatementContext,
+};
 use hypertide_meta::Image;
 use hypertide_runtime::{statistics::NodeStatistics, worker_pool::cores};
 use hypertide_sql::{
@@ -55,7 +57,7 @@ use super::{
     plan_cache::PlanCache,
     rules::{
         JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, search_ranges,
-        speed_up_windows, spill_joins,
+        speed_up_windows, spill_joins, yield_in_joins,
     },
 };
 
@@ -85,7 +87,8 @@ pub struct PlannerSetup {
 impl PlannerSetup {
     /// Creates the setup for queries that take their memory from `runtime` and use up to `partitions` cores each.
     pub fn new(runtime: Arc<RuntimeEnv>, partitions: usize) -> Arc<Self> {
-        let config = configuration(partitions);
+        let config =
+            configuration(partitions).with_extension(Arc::new(LocalRules(prepare_fragment)));
         let mut properties = ExecutionProps::new();
         // Otherwise DataFusion builds default options for each function call that it plans.
         properties.config_options = Some(Arc::clone(config.options()));
@@ -383,10 +386,26 @@ impl Session for QueryContext {
     }
 }
 
+/// Makes a fragment ready to run on the access node.
+fn prepare_fragment(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    spill_joins(
+        &prepare_expressions(&search_ranges(&yield_in_joins(plan)?)?)?,
+        JoinSpilling::WhenFull,
+    )
+}
+
 /// Creates the context in which a data node decodes and runs all fragments. No setting of a session belongs to it: a
 /// function that needs the time zone has it as an argument.
-pub(crate) fn fragment_context(runtime: Arc<RuntimeEnv>) -> Arc<TaskContext> {
-    task_context(configuration(cores()), runtime, aggregate_functions(), window_functions())
+pub(crate) fn fragment_context(
+    runtime: Arc<RuntimeEnv>,
+    shares: Arc<ShareStore>,
+) -> Arc<TaskContext> {
+    task_context(
+        configuration(cores()).with_extension(shares),
+        runtime,
+        aggregate_functions(),
+        window_functions(),
+    )
 }
 
 fn task_context(

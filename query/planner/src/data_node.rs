@@ -21,12 +21,12 @@ use std::{
 
 use datafusion::{
     error::DataFusionError,
-    execution::TaskContext,
+    execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{ExecutionPlan, execute_stream},
 };
 use futures::{StreamExt, TryStreamExt};
 use hypertide_distributed::{
-    Binding, OwnRows, PLAN_VERSION, bind,
+    Binding, FROZEN_VERSION, KeptShares, OwnRows, PLAN_VERSION, ShareStore, ShareWriterExec, bind,
     lookup::{LookupRows, encode_reply},
     plan_lines, rpc_error,
 };
@@ -40,7 +40,7 @@ use hypertide_proto::{
         check_cluster,
         meta::{PendingTxn, ResolveRequest},
         query::{
-            ExecuteReply, ExecuteRequest, FragmentMetrics,
+            ExecuteReply, ExecuteRequest, FragmentMetrics, TakeShareRequest,
             fragments_server::{Fragments, FragmentsServer},
         },
     },
@@ -78,6 +78,7 @@ struct FragmentRunner {
     context: Arc<TaskContext>,
     closed: Arc<ClosedFiles>,
     preparer: FragmentPreparer,
+    shares: Arc<ShareStore>,
 }
 
 impl fmt::Debug for FragmentService {
@@ -108,9 +109,10 @@ impl FragmentService {
                 counted.bytes.fetch_add(bytes, Ordering::Relaxed);
                 counted.files.fetch_add(1, Ordering::Relaxed);
             });
-        let context = fragment_context(files.to_runtime());
+        let shares = Arc::new(ShareStore::new(channels.clone()));
+        let context = fragment_context(files.to_runtime(), Arc::clone(&shares));
         let preparer = FragmentPreparer::new(Arc::clone(&context));
-        let runner = Arc::new(FragmentRunner { node, channels, context, preparer, closed });
+        let runner = Arc::new(FragmentRunner { node, channels, context, preparer, closed, shares });
         Ok(Self { runner, pool: Arc::new(pool) })
     }
 
@@ -135,7 +137,7 @@ impl FragmentRunner {
         let membership = membership
             .ok_or_else(|| RpcError::new(Code::Unavailable, "the data node is still starting"))?;
         check_cluster(&request.cluster, membership.cluster)?;
-        if request.plan_version != PLAN_VERSION {
+        if ![PLAN_VERSION, FROZEN_VERSION].contains(&request.plan_version) {
             let message = format_args!(
                 "this node runs plan version {PLAN_VERSION}, but the fragment has version {}",
                 request.plan_version
@@ -145,20 +147,29 @@ impl FragmentRunner {
         Ok(())
     }
 
-    /// Runs the plan of a request, sends its rows, and returns its metrics.
+    /// Runs the plan of a request, sends its rows, and returns its metrics, with the shares that it has written.
     async fn run(
         &self,
         request: &ExecuteRequest,
         output: &mut ReplySender,
-    ) -> Result<FragmentMetrics, RpcError> {
+    ) -> Result<(FragmentMetrics, Option<Arc<KeptShares>>), RpcError> {
         let binding = self.binding_for(request);
         let plan = self.preparer.prepare(request, &binding.store)?;
         let (plan, chunks) = bind(&plan, &binding).map_err(|error| rpc_error(&error))?;
         self.resolve(&chunks, request).await?;
         let started = Instant::now();
-        let rows = self.send_rows(&plan, output).await?;
-        let plan = if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() };
-        Ok(FragmentMetrics { plan, ..self.measure(&binding, chunks.len() as u64, rows, started) })
+        let rows = execute_stream(Arc::clone(&plan), Arc::clone(&self.context))
+            .map_err(|error| rpc_error(&error))?;
+        let sent = send_rows(rows, output).await?;
+        let lines = if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() };
+        let writer = plan.downcast_ref::<ShareWriterExec>();
+        let rows =
+            writer.and_then(|own| own.metrics()?.output_rows()).map_or(sent, |kept| kept as u64);
+        let metrics = self.measure(&binding, chunks.len() as u64, rows, started);
+        Ok((
+            FragmentMetrics { plan: lines, keeps_shares: writer.is_some(), ..metrics },
+            writer.map(ShareWriterExec::shares),
+        ))
     }
 
     /// Returns the rows of a lookup.
@@ -217,6 +228,7 @@ impl FragmentRunner {
             temp_files: self.closed.files.swap(0, Ordering::Relaxed),
             temp_bytes: self.closed.bytes.swap(0, Ordering::Relaxed),
             plan: String::new(),
+            keeps_shares: false,
         }
     }
 
@@ -251,31 +263,28 @@ impl FragmentRunner {
         let decisions: Vec<Decision> = decisions.collect::<Result<_, _>>()?;
         Ok(store.apply_decisions(decisions).await?)
     }
+}
 
-    /// Runs a plan and sends its rows. Returns their number.
-    async fn send_rows(
-        &self,
-        plan: &Arc<dyn ExecutionPlan>,
-        output: &mut ReplySender,
-    ) -> Result<u64, RpcError> {
-        let rows = Arc::new(AtomicU64::new(0));
-        let counter = Arc::clone(&rows);
-        let stream = execute_stream(Arc::clone(plan), Arc::clone(&self.context))
-            .map_err(|error| rpc_error(&error))?;
-        let schema = stream.schema();
-        let batches = stream
-            .inspect_ok(move |batch| {
-                counter.fetch_add(batch.num_rows() as u64, Ordering::Relaxed);
-            })
-            .map_err(|error| Status::from(rpc_error(&error)).into());
-        let mut messages = encode_batches(schema, batches.boxed(), MESSAGE_BYTES);
-        while let Some(message) = messages.next().await {
-            let message = message.map_err(encode_error)?;
-            let (header, body) = (message.data_header, message.data_body);
-            output.send(ExecuteReply { header, body, metrics: None }).await;
-        }
-        Ok(rows.load(Ordering::Relaxed))
+/// Sends rows, and returns their number.
+async fn send_rows(
+    stream: SendableRecordBatchStream,
+    output: &mut ReplySender,
+) -> Result<u64, RpcError> {
+    let rows = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&rows);
+    let schema = stream.schema();
+    let batches = stream
+        .inspect_ok(move |batch| {
+            counter.fetch_add(batch.num_rows() as u64, Ordering::Relaxed);
+        })
+        .map_err(|error| Status::from(rpc_error(&error)).into());
+    let mut messages = encode_batches(schema, batches.boxed(), MESSAGE_BYTES);
+    while let Some(message) = messages.next().await {
+        let message = message.map_err(encode_error)?;
+        let (header, body) = (message.data_header, message.data_body);
+        output.send(ExecuteReply { header, body, metrics: None }).await;
     }
+    Ok(rows.load(Ordering::Relaxed))
 }
 
 /// Returns true if a scan must ask about these pending transactions of others. If the replicas are complete up to the snapshot,
@@ -304,6 +313,22 @@ fn encode_error(error: arrow_flight::error::FlightError) -> RpcError {
 #[tonic::async_trait]
 impl Fragments for FragmentService {
     type ExecuteStream = ReplyStream;
+    type TakeShareStream = ReplyStream;
+
+    async fn take_share(
+        &self,
+        request: Request<TakeShareRequest>,
+    ) -> Result<Response<ReplyStream>, Status> {
+        let rows = self.runner.shares.take(&request.get_ref().ticket, request.get_ref().share)?;
+        // The reader has a deadline, at which it drops the answer.
+        let sending = move |mut output: ReplySender| async move {
+            let sent = send_rows(rows, &mut output).await;
+            output
+                .finish(sent.map(|rows| FragmentMetrics { rows, ..FragmentMetrics::default() }))
+                .await;
+        };
+        Ok(Response::new(ReplyStream::start(self.pool.handle(), sending).await?))
+    }
 
     async fn execute(
         &self,
@@ -317,7 +342,16 @@ impl Fragments for FragmentService {
             let outcome =
                 tokio::time::timeout_at(deadline, runner.run(&request, &mut output)).await;
             let outcome = outcome.unwrap_or_else(|_| Err(out_of_time()));
-            output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
+            let kept = outcome.as_ref().ok().and_then(|(_, kept)| kept.clone());
+            output
+                .finish(
+                    outcome.map(|(metrics, _)| metrics).inspect_err(|_| metrics::fragment_failed()),
+                )
+                .await;
+            if let Some(_shares) = kept {
+                // The access node ends this task sooner, by dropping the answer.
+                tokio::time::sleep_until(deadline).await;
+            }
         };
         Ok(Response::new(ReplyStream::start(self.pool.handle(), fragment).await?))
     }

@@ -12,6 +12,7 @@ pub mod compiled_expression;
 pub mod context;
 mod data_node;
 mod filtered_scan;
+mod first_chunks;
 pub mod gap_fill;
 mod plan_cache;
 mod plan_failover;

@@ -35,6 +35,7 @@ use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, expression_test::fill_slots},
+    rules::{LARGE_QUERY_ROWS, estimate_memory, has_exchange},
     table_sampling::refresh_profiles,
 };
 
@@ -50,21 +51,40 @@ pub(super) async fn physical_plan(
     plan: &LogicalPlan,
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let Some((shape, rows)) = ScanShape::split(plan, ctx.statement())? else {
+    let planned = if let Some((shape, mut rows)) = ScanShape::split(plan, ctx.statement())? {
+        if let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) {
+            return match plans.cached(&rows, ctx)? {
+                Some(plan) => Ok(plan),
+                None => plans.create(rows, ctx).await,
+            };
+        }
+        fill_slots(
+            ctx.create_physical_plan(&optimize_shape(&shape, &mut rows, ctx).await?).await?,
+            &rows.tests,
+        )?
+    } else {
         refresh_profiles(plan, 2, ctx).await?;
-        return match join_plans::plan_joins(plan, ctx).await? {
-            Some(planned) => Ok(planned),
-            None => ctx.create_physical_plan(&ctx.optimize(plan)?).await,
-        };
+        match join_plans::plan_joins(plan, ctx).await? {
+            Some(planned) => planned,
+            None => ctx.create_physical_plan(&ctx.optimize(plan)?).await?,
+        }
     };
-    let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) else {
-        let planned = ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await?;
-        return fill_slots(planned, &rows.tests);
-    };
-    match plans.cached(&rows)? {
-        Some(plan) => Ok(plan),
-        None => plans.create(&rows, ctx).await,
+    ctx.statement().attempt.expect_bytes(estimate_memory(&planned));
+    Ok(planned)
+}
+
+/// Returns the plan of a shape over some rows. If these are many, they get the newest profile first.
+async fn optimize_shape(
+    shape: &ScanShape,
+    rows: &mut TestedRows,
+    ctx: &QueryContext,
+) -> Result<LogicalPlan> {
+    if rows.scanned.plan.rows >= LARGE_QUERY_ROWS && ctx.statement().uses_statistics {
+        refresh_profiles(&shape.plan, 2, ctx).await?;
+        Arc::make_mut(&mut rows.scanned.plan).profile =
+            ctx.statement().statistics.profiles.get(shape.table.table().id);
     }
+    ctx.optimize(&shape.over(rows)?)
 }
 
 /// Physical plans by the queries that they answer.
@@ -139,35 +159,46 @@ struct ShapeVariant {
     traits: RowTraits,
     operands: Vec<Expr>,
     plan: Arc<dyn ExecutionPlan>,
+    expected_bytes: usize,
 }
 
 impl ShapePlans {
     /// Returns a copy of the plan that fits these rows; `None` if there is none yet.
-    pub(super) fn cached(&self, rows: &TestedRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    pub(super) fn cached(
+        &self,
+        rows: &TestedRows,
+        ctx: &QueryContext,
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let traits = RowTraits::of(&rows.scanned);
         let operands = || rows.tests.iter().map(|test| &test.operand);
         let found =
             self.variants.find(|own| own.traits == traits && own.operands.iter().eq(operands()));
+        found.iter().for_each(|own| ctx.statement().attempt.expect_bytes(own.expected_bytes));
         found.map(|own| fill_slots(with_rows(&own.plan, &rows.scanned)?, &rows.tests)).transpose()
     }
 
     /// Runs the optimizers, and keeps the plan for similar rows.
     pub(super) async fn create(
         &self,
-        rows: &TestedRows,
+        mut rows: TestedRows,
         ctx: &QueryContext,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let optimized = ctx.optimize(&self.shape.over(rows)?)?;
+        let optimized = optimize_shape(&self.shape, &mut rows, ctx).await?;
         let plan = ctx.create_physical_plan(&optimized).await?;
-        if is_small(&optimized) {
+        let filled = fill_slots(Arc::clone(&plan), &rows.tests)?;
+        let expected_bytes = estimate_memory(&filled);
+        ctx.statement().attempt.expect_bytes(expected_bytes);
+        // An exchange names its nodes.
+        if is_small(&optimized) && !has_exchange(&plan) {
             let variant = ShapeVariant {
                 traits: RowTraits::of(&rows.scanned),
                 operands: rows.tests.iter().map(|test| test.operand.clone()).collect(),
                 plan: with_rows(&plan, &ScanRows::default())?,
+                expected_bytes,
             };
             self.variants.keep(variant);
         }
-        fill_slots(plan, &rows.tests)
+        Ok(filled)
     }
 }
 
@@ -180,6 +211,9 @@ struct RowTraits {
     buckets_apart: bool,
     has_several_batches: bool,
     summaries: bool,
+    exchange_rows: Option<u64>,
+    /// For many rows, their order of magnitude, and true if they have a profile.
+    magnitude: Option<(u32, bool)>,
 }
 
 impl RowTraits {
@@ -191,6 +225,10 @@ impl RowTraits {
             buckets_apart: buckets_apart(&plan.fragments),
             has_several_batches: plan.rows > BATCH_ROWS as u64,
             summaries: plan.summaries,
+            exchange_rows: plan.exchange_rows,
+            magnitude: (plan.rows / LARGE_QUERY_ROWS)
+                .checked_ilog2()
+                .map(|log| (log, plan.profile.is_some())),
         }
     }
 }

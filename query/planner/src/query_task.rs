@@ -13,13 +13,9 @@ use datafusion::{
     logical_expr::LogicalPlan,
     physical_expr::expressions::Column,
     physical_plan::{
-        ExecutionPlan,
-        coalesce_partitions::CoalescePartitionsExec,
-        execute_stream,
-        limit::GlobalLimitExec,
-        projection::ProjectionExec,
-        sorts::sort_preserving_merge::SortPreservingMergeExec,
-        stream::{RecordBatchReceiverStreamBuilder, RecordBatchStreamAdapter},
+        ExecutionPlan, coalesce_partitions::CoalescePartitionsExec, execute_stream,
+        limit::GlobalLimitExec, projection::ProjectionExec,
+        sorts::sort_preserving_merge::SortPreservingMergeExec, stream::RecordBatchStreamAdapter,
     },
 };
 use futures::{
@@ -27,7 +23,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
-use hypertide_distributed::{RemoteFragmentExec, TimeMergeExec};
+use hypertide_distributed::{RemoteFragmentExec, TimeMergeExec, in_own_task};
 use hypertide_runtime::{Error, worker_pool::WorkerPool};
 use hypertide_sql::{
     interrupt::InterruptFlag,
@@ -36,11 +32,12 @@ use hypertide_sql::{
 use sqlparser::ast::Statement as Ast;
 
 use super::{
-    context::QueryContext, plan_cache, plan_failover::run_with_failover, rules::keep_source_order,
+    context::QueryContext,
+    plan_cache,
+    plan_failover::{first_attempt, first_terms, run_with_failover},
+    rules::keep_source_order,
 };
 
-/// Batches that a query may be ahead of its reader.
-const BATCHES_AHEAD: usize = 2;
 /// Number of rows after which a plan that only forwards rows moves to the query threads, to work ahead of its reader.
 const FORWARDED_ROWS: usize = 1000;
 
@@ -117,7 +114,7 @@ pub async fn execute(
     ctx: &QueryContext,
     plan: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, Error> {
-    run_with_failover(ctx, move |ctx| {
+    run_with_failover(first_attempt(ctx, first_terms(&plan)), move |ctx| {
         let planning = physical_planning(ctx.clone(), plan.clone());
         Box::pin(async move { start(&ctx, planning).await })
     })
@@ -129,7 +126,7 @@ pub(super) async fn execute_in_source_order(
     ctx: &QueryContext,
     plan: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, Error> {
-    run_with_failover(ctx, move |ctx| {
+    run_with_failover(first_attempt(ctx, first_terms(&plan)), move |ctx| {
         let plan = plan.clone();
         Box::pin(async move {
             let ordered = keep_source_order(&physical_plan(&ctx, plan).await?)?;
@@ -144,7 +141,10 @@ pub async fn execute_physical(
     ctx: &QueryContext,
     plan: Arc<dyn ExecutionPlan>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    if plan.properties().partitioning.partition_count() > 1 || !only_forwards(&plan) {
+    if plan.properties().partitioning.partition_count() > 1
+        || !only_forwards(&plan)
+        || ctx.statement().attempt.awaited_bytes().is_some()
+    {
         return start(ctx, Box::pin(async { Ok(plan) })).await;
     }
     ctx.statement().recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
@@ -209,29 +209,32 @@ async fn start(
     ctx: &QueryContext,
     planning: Work<Arc<dyn ExecutionPlan>>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let task = Arc::clone(ctx.task());
-    let recorder = ctx.statement().recorder.clone();
+    let owned = ctx.clone();
     let starting = async move {
         let plan = planning.await?;
-        recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
-        Ok(in_own_task(execute_stream(plan, task)?))
+        owned.statement().recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
+        Ok(in_own_task(execute_in_turn(plan, owned)?))
     };
     on_query_threads(ctx, Box::pin(starting)).await
 }
 
-/// Computes the rows of a stream in a task on the current threads, which ends with the returned stream.
-fn in_own_task(mut rows: SendableRecordBatchStream) -> SendableRecordBatchStream {
-    let mut passed = RecordBatchReceiverStreamBuilder::new(rows.schema(), BATCHES_AHEAD);
-    let output = passed.tx();
-    let passing = async move {
-        while let Some(batch) = rows.next().await {
-            let failed = batch.is_err();
-            if output.send(batch).await.is_err() || failed {
-                break;
-            }
-        }
-        Ok(())
+/// Runs a plan once the admission queue lets it. It leaves the queue with its first batch, so that a slow reader holds up nobody.
+fn execute_in_turn(
+    plan: Arc<dyn ExecutionPlan>,
+    ctx: QueryContext,
+) -> Result<SendableRecordBatchStream, DataFusionError> {
+    let Some(need) = ctx.statement().attempt.awaited_bytes() else {
+        return execute_stream(plan, Arc::clone(ctx.task()));
     };
-    passed.spawn(passing);
-    passed.build()
+    let schema = plan.schema();
+    let beginning = async move {
+        let statement = ctx.statement();
+        let _places = statement
+            .admission
+            .enter(need, statement.backend.as_deref(), statement.deadline)
+            .await?;
+        let mut rows = execute_stream(plan, Arc::clone(ctx.task()))?.fuse();
+        Ok::<_, DataFusionError>(stream::iter(rows.try_next().await?.map(Ok)).chain(rows))
+    };
+    Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::once(beginning).try_flatten())))
 }

@@ -13,6 +13,7 @@ use datafusion::{
     logical_expr::{Expr, utils::split_conjunction},
     physical_plan::stream::RecordBatchStreamAdapter,
 };
+use hypertide_distributed::AttemptTerms;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::tree::BoundQuery,
@@ -24,7 +25,7 @@ use super::{
     context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, divide_conditions, tested_rows},
     plan_cache::ShapePlans,
-    plan_failover::run_with_failover,
+    plan_failover::{first_attempt, first_terms, run_with_failover},
     query_plan::{named, result_columns},
     query_task::{self, not_planned},
     row_program::RowProgram,
@@ -67,6 +68,7 @@ impl ReusableQuery {
 pub struct ReusableScan {
     conditions: Option<ScanConditions>,
     plans: Arc<ShapePlans>,
+    terms: AttemptTerms,
     /// Columns of the result.
     pub columns: SchemaRef,
 }
@@ -88,7 +90,7 @@ impl ReusableScan {
             (has_null || divide_conditions(&shape.table, parts).is_some()).then_some(())?;
         }
         let plans = ctx.plan_cache()?.plans_of(&shape)?;
-        Some(Self { conditions, plans, columns })
+        Some(Self { conditions, plans, terms: first_terms(&shape.plan), columns })
     }
 
     /// Plans the conditions for one execution; `None` if that fails or may take long. Planning the query then reports the error.
@@ -106,7 +108,8 @@ impl ReusableScan {
         ctx: &QueryContext,
     ) -> Result<Option<SendableRecordBatchStream>, Error> {
         let Some(conditions) = self.lower_conditions(environment) else { return Ok(None) };
-        let Some(rows) = find_rows(&self.plans, &conditions, ctx)? else { return Ok(None) };
+        let ctx = first_attempt(ctx, self.terms);
+        let Some(rows) = find_rows(&self.plans, &conditions, &ctx)? else { return Ok(None) };
         let plans = Arc::clone(&self.plans);
         let mut first = Some(rows);
         let rows = run_with_failover(ctx, move |ctx| {
@@ -135,11 +138,11 @@ async fn start_scan(
     rows: TestedRows,
     ctx: &QueryContext,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let plan = match plans.cached(&rows)? {
+    let plan = match plans.cached(&rows, ctx)? {
         Some(plan) => plan,
         None => {
             let owned = ctx.clone();
-            let planning = async move { plans.create(&rows, &owned).await.map_err(not_planned) };
+            let planning = async move { plans.create(rows, &owned).await.map_err(not_planned) };
             query_task::on_query_threads(ctx, Box::pin(planning)).await?
         }
     };

@@ -57,11 +57,15 @@ pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{
     aggregate::aggregate_in_one_step,
     expression_lookups::{look_up_expressions, lookup_of},
+    has_exchange,
     scan_order::gives_order,
     text_filters::filter_texts_in_scans,
 };
-pub(crate) use row_estimator::scan_estimate::estimate_scan;
 pub use row_estimator::{PlanEstimate, RowEstimator};
+pub(crate) use row_estimator::{
+    memory_estimate::{LARGE_QUERY_ROWS, estimate_memory},
+    scan_estimate::estimate_scan,
+};
 pub use single_rows::copy_row;
 pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;
@@ -96,8 +100,6 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         // Every later step enlarges a fragment.
         PlanRewrite("scan_remotely", remote_scan::scan_remotely),
         PlanRewrite("push_down", push_down::push_down),
-        // Filters have moved into the scans.
-        PlanRewrite("read_last_rows", push_down::last_rows::read_last_rows),
         // For the joins that stay on the access node.
         PlanRewrite("filter_by_join_keys", filter_by_join_keys),
         // After the rules that look for operators.

@@ -21,6 +21,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::ChunkId,
     schema::Generated,
+    time::TimeRange,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -28,7 +29,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use crate::prune;
+use crate::{first_chunks::take_slices, prune};
 
 /// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
 /// scan finds the chunks in the snapshot of its statement.
@@ -120,6 +121,9 @@ impl StoredTable {
             excluded: total - chunks.len(),
             rows: found.fold(rows, u64::min),
             uses_statistics: statement.uses_statistics,
+            exchange_rows: statement
+                .exchange_rows
+                .filter(|_| !statement.attempt.terms.avoids_exchanges),
             profile: statement
                 .statistics
                 .profiles
@@ -162,12 +166,22 @@ impl StoredTable {
         }
         let condition = prune::condition(&self.table, filters);
         let is_needed = |chunk: &Chunk| is_chosen(chunk.id) && condition.may_hold(&chunk.slices);
-        let dropped = self.dropped(&statement.snapshot, &is_needed)?;
-        let total = catalog.chunk_count(self.table.id) + dropped.len();
         let span = condition.time_span();
+        let dropped = self.dropped(&statement.snapshot, span, &is_needed)?;
+        let total = catalog.chunk_count(self.table.id) + dropped.len();
         let within = span.iter().flat_map(|span| catalog.chunks_overlapping(self.table.id, span));
-        let kept = within.chain(dropped).filter(|chunk| is_needed(chunk));
-        let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
+        let first = statement.attempt.terms.first_chunks.filter(|_| dropped.is_empty());
+        let needed = within.chain(dropped).filter(|chunk| is_needed(chunk));
+        let (kept, has_omitted) = match first {
+            Some(first) if first.descending => take_slices(needed.rev(), first.count),
+            Some(first) => take_slices(needed, first.count),
+            None => (needed.collect(), false),
+        };
+        if has_omitted {
+            statement.attempt.omit_chunks();
+        }
+        let mut chunks: Vec<_> =
+            kept.into_iter().map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
         chunks.sort_by_key(|chunk| chunk.id);
         Ok((chunks, total))
     }
@@ -215,6 +229,7 @@ impl StoredTable {
     fn dropped<'a>(
         &self,
         snapshot: &'a Snapshot,
+        span: Option<TimeRange>,
         is_needed: &dyn Fn(&Chunk) -> bool,
     ) -> Result<Vec<&'a Chunk>> {
         let old = snapshot.view.as_ref().and_then(|view| view.catalog.table(self.table.id));
@@ -227,7 +242,9 @@ impl StoredTable {
         let is_readable = snapshot.dropped_too || (snapshot.is_before_writes && has_same_form());
         // Filters say nothing about the slices of other columns.
         let may_have_rows = |chunk: &Chunk| is_needed(chunk) || !(is_readable || has_same_form());
-        let before = snapshot.view.iter().flat_map(|view| view.catalog.chunks_of(self.table.id));
+        let span = span.filter(|_| has_same_form()).unwrap_or(TimeRange::ALL);
+        let views = snapshot.view.iter();
+        let before = views.flat_map(|view| view.catalog.chunks_overlapping(self.table.id, &span));
         let gone = before.filter(|chunk| {
             snapshot.image.catalog.chunk(chunk.id).is_none() && may_have_rows(chunk)
         });

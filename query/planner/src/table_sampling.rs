@@ -34,7 +34,10 @@ use hypertide_runtime::statistics::{
 };
 use hypertide_storage::{SampleShares, batch::bytes_of};
 
-use crate::{context::QueryContext, filtered_scan::FilteredTable, stored_table::StoredTable};
+use crate::{
+    context::QueryContext, filtered_scan::FilteredTable, rules::LARGE_QUERY_ROWS,
+    stored_table::StoredTable,
+};
 
 /// Number of rows in a table from which the order of its joins matters.
 pub(crate) const LARGE_TABLE_ROWS: u64 = 10_000;
@@ -54,28 +57,36 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which a statement waits for profiles that are missing.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// Starts the samples that are due for the tables of a plan, if it has so many scans and one of a large table.
+/// Starts the samples that are due for the tables of a plan, if it has so many scans and one of a large table. With fewer scans,
+/// only the number of groups in a very large table matters.
 pub(crate) async fn refresh_profiles(
     plan: &LogicalPlan,
     scans_min: usize,
     ctx: &QueryContext,
 ) -> Result<()> {
     let statement = ctx.statement();
-    let mut scans = Vec::new();
+    let (mut scans, mut has_groups) = (Vec::new(), false);
     plan.apply(|node| {
+        has_groups |= match node {
+            LogicalPlan::Aggregate(own) => {
+                !own.group_expr.is_empty() || own.aggr_expr.iter().any(is_distinct_call)
+            }
+            other => matches!(other, LogicalPlan::Distinct(_)),
+        };
         if let LogicalPlan::TableScan(scan) = node {
             scans.extend(StoredTable::of_scan(scan).map(|own| own.table().id));
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
-    if scans.len() < scans_min || !statement.uses_statistics {
+    let rows_min = if scans.len() < scans_min { LARGE_QUERY_ROWS } else { LARGE_TABLE_ROWS };
+    if (scans.len() < scans_min && !has_groups) || !statement.uses_statistics {
         return Ok(());
     }
     let catalog = &statement.catalog.image().catalog;
     let profiles = &statement.statistics.profiles;
     let sizes: BTreeMap<_, _> =
         scans.into_iter().map(|id| (id, profiles.written_rows(catalog, id))).collect();
-    if sizes.values().all(|rows| *rows < LARGE_TABLE_ROWS) {
+    if sizes.values().all(|rows| *rows < rows_min) {
         return Ok(());
     }
     let deadline = Instant::now() + SAMPLE_TIMEOUT;
@@ -96,6 +107,10 @@ pub(crate) async fn refresh_profiles(
         tracing::debug!("planning a statement before its tables are sampled");
     }
     Ok(())
+}
+
+fn is_distinct_call(expr: &Expr) -> bool {
+    matches!(expr.clone().unalias(), Expr::AggregateFunction(call) if call.params.distinct)
 }
 
 async fn sample_in_background(id: TableId, statistics: Arc<NodeStatistics>, ctx: QueryContext) {

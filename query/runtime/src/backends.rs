@@ -141,6 +141,9 @@ pub struct Activity {
     /// The oldest snapshot that its statement or transaction reads.
     #[serde(default)]
     pub snapshot: Option<Csn>,
+    /// True while its query waits for memory.
+    #[serde(default)]
+    pub is_queued: bool,
     #[serde(skip)]
     cancel: CancellationToken,
 }
@@ -202,6 +205,7 @@ impl Backends {
             cipher_suite: None,
             certificate: None,
             snapshot: None,
+            is_queued: false,
             database: None,
             cancel: CancellationToken::new(),
         };
@@ -371,6 +375,10 @@ impl Backend {
     /// Notes a snapshot that the running statement reads.
     pub fn note_snapshot(&self, csn: Csn) {
         self.lock().snapshot.get_or_insert(csn);
+    }
+
+    pub(crate) fn set_queued(&self, is_queued: bool) {
+        self.lock().is_queued = is_queued;
     }
 
     /// Notes that the backend waits for its client, and the snapshot that its transaction keeps.

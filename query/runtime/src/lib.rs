@@ -3,6 +3,7 @@
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
 pub mod access;
+pub mod admission;
 pub mod backends;
 pub mod batch_splitter;
 pub mod error;

@@ -21,6 +21,8 @@ const LOCK_WAITS: &str = "hypertide_lock_waits_total";
 const LOCK_WAIT_SECONDS: &str = "hypertide_lock_wait_seconds";
 const DEADLOCKS: &str = "hypertide_deadlocks_total";
 const JOB_FAILURES: &str = "hypertide_job_failures_total";
+const EXCHANGES: &str = "hypertide_exchanges_total";
+const QUEUED_QUERIES: &str = "hypertide_queued_queries_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
 const FRAGMENT_ROWS: &str = "hypertide_fragment_rows_total";
@@ -51,6 +53,8 @@ pub fn describe_metrics() {
     describe_histogram!(LOCK_WAIT_SECONDS, "Duration of the waits for locks");
     describe_counter!(DEADLOCKS, "Deadlocks whose victim was a session of this access node");
     describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
+    describe_counter!(EXCHANGES, "Exchanges of rows between data nodes, by outcome");
+    describe_counter!(QUEUED_QUERIES, "Large queries that had to wait for memory");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
     describe_counter!(FRAGMENT_ROWS, "Rows returned by fragments");
@@ -61,6 +65,8 @@ pub fn describe_metrics() {
 pub fn register_statement_outcomes() {
     counter!(JOB_FAILURES).increment(0);
     counter!(DEADLOCKS).increment(0);
+    counter!(QUEUED_QUERIES).increment(0);
+    counter!(EXCHANGES, "outcome" => "failed").increment(0);
     gauge!(LOCK_WAITERS).increment(0);
     drop(histogram!(LOCK_WAIT_SECONDS));
     for lock_type in ["advisory", "relation", "transactionid", "tuple"] {
@@ -133,6 +139,21 @@ pub fn deadlock_ended() {
 /// Records a failed run of a job.
 pub fn job_failed() {
     counter!(JOB_FAILURES).increment(1);
+}
+
+/// Records an exchange that succeeded.
+pub fn exchange_done() {
+    counter!(EXCHANGES, "outcome" => "done").increment(1);
+}
+
+/// Records an exchange that is repeated, or left to the access node.
+pub fn exchange_failed() {
+    counter!(EXCHANGES, "outcome" => "failed").increment(1);
+}
+
+/// Records the start of a wait in the admission queue.
+pub(crate) fn query_queued() {
+    counter!(QUEUED_QUERIES).increment(1);
 }
 
 /// Records a fragment that succeeded.

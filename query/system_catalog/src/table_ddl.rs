@@ -69,15 +69,20 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     all
 }
 
-/// Returns the statements that make an empty table the hypertable that it was; none for another table.
+/// Returns the statements that make an empty table the hypertable that it was, or give another table its replicas.
 pub(super) fn hypertable_statements(image: &Image, table: &Table) -> Vec<String> {
-    let Some(made) = table.hypertable() else { return Vec::new() };
+    let set_factor =
+        |factor: u16| format!("SELECT set_replication_factor({}, {factor})", relation(table));
+    let Some(made) = table.hypertable() else {
+        return Vec::from_iter(
+            table.copies.filter(|own| *own != image.catalog.default_copies()).map(set_factor),
+        );
+    };
     let mut all = vec![create_hypertable(image, table, made)];
     all.extend(added_dimensions(table, made));
     // As an argument of `create_hypertable`, the factor would make the table a distributed one.
     if !made.distributed && names_factor(image, table, made) {
-        let factor = made.replication_factor;
-        all.push(format!("SELECT set_replication_factor({}, {factor})", relation(table)));
+        all.push(set_factor(made.replication_factor));
     }
     if made.min_in_sync != default_min_in_sync(made.replication_factor) {
         all.push(format!("SELECT set_min_in_sync({}, {})", relation(table), made.min_in_sync));

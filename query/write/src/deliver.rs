@@ -170,7 +170,8 @@ fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Sends a transaction's outcome to data nodes, with a few attempts each.
+/// Sends a transaction's outcome to data nodes, with a few attempts each. Every node gets the links of all chunks: a rebuild of
+/// the catalog completes the commit on one disk by the decision in the journal of another.
 pub(crate) async fn decide(context: Arc<WriteContext>, disks: BTreeSet<Rid>, decision: Decision) {
     let send = |rid| send_decisions(Arc::clone(&context), rid, vec![decision.clone()]);
     join_all(disks.into_iter().map(send)).await;

@@ -58,7 +58,7 @@ fn columns() -> Vec<(&'static str, ArrayRef)> {
 }
 
 fn encode(rows: &RecordBatch, effort: Effort) -> EncodedSegment {
-    let options = EncodeOptions { effort, keys: &[], parses_strings: true };
+    let options = EncodeOptions { effort, keys: &[], parses_strings: true, helpers: 0 };
     encode_with(KEY, rows, &vec![1; ROWS], options).unwrap()
 }
 

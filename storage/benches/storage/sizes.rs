@@ -32,7 +32,7 @@ pub fn encode(rows: &RecordBatch, csns: &[u64], effort: Effort) -> Vec<EncodedSe
     let mut encoded = Vec::new();
     for csns in csns.chunks(SEGMENT_ROWS_MAX) {
         let key = SegmentKey { file: [7; 16], segment: encoded.len() as u64 };
-        let options = EncodeOptions { effort, keys: &keys, parses_strings: true };
+        let options = EncodeOptions { effort, keys: &keys, parses_strings: true, helpers: 0 };
         encoded.push(encode_with(key, &rows.slice(start, csns.len()), csns, options).unwrap());
         start += csns.len();
     }

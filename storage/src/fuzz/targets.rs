@@ -136,7 +136,8 @@ fn check_again(array: &ArrayRef) {
 /// Property: every block of a header that opens is decoded or refused.
 pub(super) fn headers() -> Target {
     let keys = ["boolean".to_owned(), "text".to_owned()];
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true };
+    let options =
+        EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true, helpers: 0 };
     let encode = |rows: RecordBatch| {
         let csns: Vec<u64> = (0..rows.num_rows() as u64).collect();
         let encoded = segment::encode_with(KEY, &rows, &csns, options).expect("it encodes");

@@ -115,6 +115,7 @@ fn common(
         failed_tasks: node.store.failed_tasks().into_iter().take(TASKS_MAX).map(failed).collect(),
         copied_bytes: node.transfers.received().clone(),
         revocations_version: 0,
+        zone: node.zone.clone(),
         program_version: ClusterVersion::CURRENT.0,
     }
 }

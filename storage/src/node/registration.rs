@@ -110,6 +110,7 @@ impl DataNode {
             name: member.map_or(name, |member| member.name.as_str()).to_owned(),
             disk: identity.disk.0.to_vec().into(),
             rid: member.map(|member| member.rid.into()),
+            zone: self.zone.clone(),
             rpc: self.addresses.0.clone(),
             http: self.addresses.1.clone(),
             program_version: ClusterVersion::CURRENT.0,

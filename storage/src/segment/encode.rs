@@ -1,6 +1,6 @@
 //! Encodes rows as a segment.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, panic::resume_unwind, sync::Arc, thread};
 
 use arrow::{
     array::{Array, AsArray, Int64Array, RecordBatch},
@@ -39,6 +39,8 @@ pub struct EncodeOptions<'a> {
     pub keys: &'a [String],
     /// True to store decimals, UUIDs and JSON objects in encodings that release 0.3 cannot read.
     pub parses_strings: bool,
+    /// Number of further threads that may encode the blocks of a column. The bytes do not depend on it.
+    pub helpers: usize,
 }
 
 /// Encodes a segment with fast compression and without a key index.
@@ -65,6 +67,7 @@ pub fn encode_with(
     let mut encoder = SegmentEncoder {
         key,
         effort: options.effort,
+        helpers: options.helpers,
         levels: if options.parses_strings { codec::PARSED_LEVELS } else { 0 },
         blocks: cut(rows, &keys),
         extents: Extents::default(),
@@ -101,11 +104,21 @@ struct SegmentEncoder {
     key: SegmentKey,
     effort: Effort,
     levels: u8,
+    helpers: usize,
     /// Rows of each block.
     blocks: Vec<Range<usize>>,
     extents: Extents,
     /// Filters with their column and block. They follow all blocks, so that a search reads few extents for them.
     bloom_filters: Vec<(usize, usize, Vec<u8>)>,
+}
+
+/// A block before it has its place.
+struct EncodedBlock {
+    /// `None` for a constant.
+    frame: Option<Vec<u8>>,
+    stats: Stats,
+    sketch: Sketch,
+    bloom_filter: Option<Vec<u8>>,
 }
 
 impl SegmentEncoder {
@@ -118,26 +131,48 @@ impl SegmentEncoder {
     ) -> Result<(Vec<Entry>, Sketch), CodecError> {
         let mut entries = Vec::with_capacity(self.blocks.len());
         let mut sketch = Sketch::default();
-        for (block, range) in self.blocks.iter().enumerate() {
-            let array = array.slice(range.start, range.len());
-            let stats = Stats::of(&array);
-            let address = Address::block(self.key, column, block);
-            let place = match is_constant(&array, &stats) {
-                true => Place::default(),
-                false => put_block(&mut self.extents, address, &array, self.effort, self.levels)?,
-            };
-            let hashes = hashes_of(&array);
-            let own = Sketch::of(&hashes);
-            sketch.merge(&own);
-            if filtered
-                && place.len > 0
-                && let Some(bytes) = bloom::filter_bytes(own.estimate(), stats.zone(), place.len)
-            {
-                self.bloom_filters.push((column, block, bloom::build_filter(&hashes, bytes)));
-            }
-            entries.push(Entry { place, stats });
+        let blocks = Vec::from_iter(self.blocks.iter().enumerate());
+        let encoded = map_in_parallel(&blocks, self.helpers, |(block, range)| {
+            self.encode_block(
+                Address::block(self.key, column, *block),
+                &array.slice(range.start, range.len()),
+                filtered,
+            )
+        });
+        for (block, own) in encoded.into_iter().enumerate() {
+            let own = own?;
+            sketch.merge(&own.sketch);
+            self.bloom_filters.extend(own.bloom_filter.map(|filter| (column, block, filter)));
+            entries.push(Entry {
+                place: own.frame.map_or_else(Place::default, |frame| self.extents.put(frame)),
+                stats: own.stats,
+            });
         }
         Ok((entries, sketch))
+    }
+
+    fn encode_block(
+        &self,
+        address: Address,
+        array: &dyn Array,
+        filtered: bool,
+    ) -> Result<EncodedBlock, CodecError> {
+        let stats = Stats::of(array);
+        let frame = (!is_constant(array, &stats))
+            .then(|| encode_frame(address, array, self.effort, self.levels))
+            .transpose()?;
+        let hashes = hashes_of(array);
+        let sketch = Sketch::of(&hashes);
+        let bytes = frame
+            .as_ref()
+            .filter(|_| filtered)
+            .and_then(|own| bloom::filter_bytes(sketch.estimate(), stats.zone(), own.len()));
+        Ok(EncodedBlock {
+            frame,
+            stats,
+            sketch,
+            bloom_filter: bytes.map(|bytes| bloom::build_filter(&hashes, bytes)),
+        })
     }
 
     fn put_csns(&mut self, column: usize, csns: &[u64]) -> Result<Vec<Entry>, CodecError> {
@@ -146,7 +181,7 @@ impl SegmentEncoder {
             let csns = csns.get(range.clone()).expect("each row has a commit number");
             let array = Int64Array::from_iter_values(csns.iter().map(|csn| csn.cast_signed()));
             let address = Address::block(self.key, column, block);
-            let place = put_block(&mut self.extents, address, &array, self.effort, 0)?;
+            let place = self.extents.put(encode_frame(address, &array, self.effort, 0)?);
             entries.push(Entry { place, stats: Stats::of_csns(csns) });
         }
         Ok(entries)
@@ -160,6 +195,35 @@ impl SegmentEncoder {
         });
         places.collect()
     }
+}
+
+/// Applies a function to all items, on this thread and up to `helpers` others. It does their work if they cannot start.
+fn map_in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    helpers: usize,
+    work: impl Fn(&T) -> R + Sync,
+) -> Vec<R> {
+    let run = |share: &[T]| share.iter().map(&work).collect::<Vec<_>>();
+    let mut shares = items.chunks(items.len().div_ceil(helpers + 1).max(1));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let others: Vec<_> = shares
+            .map(|share| {
+                (
+                    share,
+                    thread::Builder::new().name("encode".into()).spawn_scoped(scope, || run(share)),
+                )
+            })
+            .collect();
+        let mut all = run(own);
+        for (share, helper) in others {
+            all.extend(helper.map_or_else(
+                |_| run(share),
+                |helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            ));
+        }
+        all
+    })
 }
 
 fn invalid(column: &str, error: &CodecError) -> SegmentError {
@@ -224,15 +288,14 @@ fn cut_strings(array: &Arc<dyn Array>, start: usize, end: usize) -> usize {
     start + fitting.max(1)
 }
 
-fn put_block(
-    extents: &mut Extents,
+fn encode_frame(
     address: Address,
     array: &dyn Array,
     effort: Effort,
     levels: u8,
-) -> Result<Place, CodecError> {
+) -> Result<Vec<u8>, CodecError> {
     let (shape, body) = codec::encode(array, effort, levels)?;
-    Ok(extents.put(frame::wrap(address, &shape, &body)))
+    Ok(frame::wrap(address, &shape, &body))
 }
 
 /// Packs blocks into extents, and keeps small blocks apart from large ones.

@@ -28,6 +28,8 @@ pub struct StoreConfig {
     /// Memory for the deletes whose rows are not purged yet, of chunks that nobody reads at the moment, in bytes. They
     /// are kept together with the segment headers.
     pub deletes_bytes: usize,
+    /// Number of further threads for each flush, merge and compression.
+    pub encoding_helpers: usize,
     /// Maximum number of idle chunk files that stay open.
     pub open_files_max: usize,
     /// Rate at which the scrub reads files, in bytes per second; 0 disables the scrub.
@@ -54,10 +56,25 @@ impl StoreConfig {
             cache_bytes: 64 << 20,
             directory_bytes: 64 << 20,
             deletes_bytes: 128 << 20,
+            encoding_helpers: std::thread::available_parallelism()
+                .map_or(0, |cores| cores.get() / 4),
             open_files_max: 128,
             scrub_bytes_per_second: 32 << 20,
             version_age: Duration::from_secs(60),
             background: true,
+        }
+    }
+
+    /// Sets the memory for rows. Above 1 GiB, the caches grow in proportion.
+    #[must_use]
+    pub fn with_memory(self, memory_bytes: usize) -> Self {
+        let scaled = |bytes: usize| bytes.max((bytes >> 10).saturating_mul(memory_bytes >> 20));
+        Self {
+            memory_bytes,
+            cache_bytes: scaled(self.cache_bytes),
+            directory_bytes: scaled(self.directory_bytes),
+            deletes_bytes: scaled(self.deletes_bytes),
+            ..self
         }
     }
 }

@@ -35,7 +35,7 @@ impl Inner {
     ) -> EncodeOptions<'a> {
         let parses_strings =
             self.node.identity().format >= format_of(ClusterVersion::SAFE_DEFAULTS);
-        EncodeOptions { effort, keys, parses_strings }
+        EncodeOptions { effort, keys, parses_strings, helpers: self.config.encoding_helpers }
     }
 }
 

@@ -261,6 +261,7 @@ async fn refusals_and_wrong_addressees_are_told_in_words() {
         rpc,
         http: String::new(),
         channels: Channels::default(),
+        zone: None,
     };
     let refused = DataNode::start(other).await.unwrap_err();
     assert!(refused.to_string().contains("belongs to data node d3, not d4"), "{refused}");

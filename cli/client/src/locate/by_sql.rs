@@ -97,6 +97,43 @@ pub(super) async fn first_serving(
     Ok(at(last))
 }
 
+/// Returns an endpoint for each of `count` connections: `known`, and in turn those of the other access nodes that answer.
+pub async fn spread_connections(
+    known: &SqlAddress,
+    count: usize,
+    one_node: bool,
+) -> Vec<SqlAddress> {
+    let mut all = vec![known.clone()];
+    if count > 1 && !one_node {
+        match find_other_nodes(known, count - 1).await {
+            Ok(others) => all.extend(others),
+            Err(error) => tracing::debug!("using only {known}: {error:#}"),
+        }
+    }
+    all.into_iter().cycle().take(count).collect()
+}
+
+async fn find_other_nodes(known: &SqlAddress, count: usize) -> anyhow::Result<Vec<SqlAddress>> {
+    // Each load takes other nodes if there are more than it needs.
+    let sql = format!(
+        "SELECT hypertide_cluster(), pg FROM hypertide.access_nodes WHERE NOT is_local ORDER BY random() LIMIT {count}"
+    );
+    let rows =
+        timeout(ANSWER_LIMIT, known.connect_untimed(APPLICATION).await?.query(&sql, &[])).await??;
+    let probes = rows.iter().map(async |row| {
+        let at = SqlAddress { address: row.try_get(1)?, login: Arc::clone(&known.login) };
+        let found = timeout(ANSWER_LIMIT, SqlPort::Postgres.describe_node(&at)).await??;
+        ensure!(found.first() == Some(&row.try_get(0)?), "{at} belongs to another cluster");
+        Ok(at)
+    });
+    let found = futures::future::join_all(probes).await.into_iter();
+    Ok(found
+        .filter_map(|own| {
+            own.inspect_err(|error| tracing::debug!("leaving out an access node: {error:#}")).ok()
+        })
+        .collect())
+}
+
 /// Returns the internal addresses of the access nodes that answer.
 pub(super) async fn internal_addresses(pg: &SqlAddress) -> anyhow::Result<Vec<String>> {
     let sql = "SELECT hypertide_cluster(), array_agg(rpc) FROM hypertide.access_nodes";

@@ -26,6 +26,14 @@ async fn random_queries_get_the_answers_of_the_judge() {
     compare_with_judge(&Grammar::tables()).await;
 }
 
+#[tokio::test]
+async fn random_queries_run_with_exchanges() {
+    compare_with_judge(
+        &[Grammar::tables(), vec!["SET hypertide.exchange_min_rows = 0".to_owned()]].concat(),
+    )
+    .await;
+}
+
 /// A scan without chunks has no fragment, so that all operators stay on the access node.
 #[tokio::test]
 async fn random_queries_run_over_empty_tables() {

@@ -271,8 +271,8 @@ impl SourceCatalog {
                 && table.bytes > LARGE_TABLE_BYTES
                 && !converted.contains(&table.name)
         }) {
-            let reason =
-                "every data node stores all its rows, unless you pass --hypertable".to_owned();
+            let reason = "each of its data nodes stores all its rows, unless you pass --hypertable"
+                .to_owned();
             self.remarks.push(Remark::changed(format!("table {}", table.name), reason));
         }
         Ok(())

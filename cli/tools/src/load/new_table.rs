@@ -198,7 +198,7 @@ impl TableProfile<'_> {
             .filter(|column| column.values == rows && column.time_rank().is_some());
         let Some(time) = times.min_by_key(|column| column.time_rank()) else {
             note!(
-                "warning: found no column of times without gaps, so this is an ordinary table, which every data node stores whole; for a hypertable, pass --time-column"
+                "warning: found no column of times without gaps, so this is an ordinary table, which each of its data nodes stores whole; for a hypertable, pass --time-column"
             );
             return Ok(());
         };

@@ -52,6 +52,7 @@ impl TestLog {
                 rpc: at(),
                 http: at(),
                 certificate: None,
+                zone: None,
             },
         ] {
             log.apply(command).unwrap();

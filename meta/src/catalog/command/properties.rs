@@ -194,6 +194,9 @@ impl Command {
             }
             Self::ChangeLocks(change) => repeatable(change.since()).add_bytes(encode(change).len()),
             Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
+            Self::SetLearner { .. }
+            | Self::SetZone { .. }
+            | Self::RegisterData { zone: Some(_), .. } => immediate(ClusterVersion::MANY_NODES),
             Self::RevokeCertificates(_) => immediate(ClusterVersion::CONCURRENT_CLIENTS),
             // Versions rise one at a time, so that every conversion runs.
             Self::RaiseVersion { to } => repeatable(ClusterVersion(to.0.saturating_sub(1))),

@@ -25,15 +25,19 @@ pub struct AccessNode {
     pub http: String,
     /// True if it was removed from the cluster.
     pub retired: bool,
+    /// True if it has no vote in Raft, and therefore none on log time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub learner: bool,
 }
 
 impl fmt::Display for AccessNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, boot, rpc, pg, flight, http, retired } = self;
+        let Self { id, boot, rpc, pg, flight, http, retired, learner } = self;
         if *retired {
             return write!(f, "access {id} boot={boot} retired");
         }
-        write!(f, "access {id} boot={boot} rpc={rpc} pg={pg} flight={flight} http={http}")
+        write!(f, "access {id} boot={boot} rpc={rpc} pg={pg} flight={flight} http={http}")?;
+        f.write_str(if *learner { " learner" } else { "" })
     }
 }
 
@@ -69,6 +73,7 @@ impl Catalog {
             flight: at.flight.to_owned(),
             http: at.http.to_owned(),
             retired: false,
+            learner: self.access_nodes.get(&id).is_some_and(|node| node.learner),
         };
         // The new boot closes every transaction of earlier boots, so their sequence numbers are no longer needed.
         self.forget_ended_before(id, boot, step);
@@ -77,6 +82,15 @@ impl Catalog {
         self.access_nodes.insert(id, node);
         step.changes.touch(RowKey::Access(id));
         Ok(Outcome::Boot(boot))
+    }
+
+    /// Records whether an access node lacks a vote.
+    pub(crate) fn set_learner(&mut self, id: AccessId, learner: bool, step: &mut Step) -> Outcome {
+        if let Some(node) = self.access_nodes.get_mut(&id) {
+            node.learner = learner;
+            step.changes.touch(RowKey::Access(id));
+        }
+        Outcome::Done
     }
 
     /// Retires an access node and fences its transactions for good. Its row stays, without addresses, because ids and
@@ -95,7 +109,7 @@ impl Catalog {
         self.forget_ended_before(id, boot, step);
         self.end_trials_of(id, step);
         self.end_locks_of(id, step);
-        let retired = AccessNode { id, boot, rpc, pg, flight, http, retired: true };
+        let retired = AccessNode { id, boot, rpc, pg, flight, http, retired: true, learner: false };
         self.access_nodes.insert(id, retired);
         step.changes.touch(RowKey::Access(id));
         Ok(Outcome::Done)

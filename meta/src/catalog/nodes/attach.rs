@@ -1,7 +1,7 @@
 //! Assignment of data nodes to hypertables: attach, detach and delete. Continuous aggregates follow their source.
 //!
 //! The buckets of the placing dimension keep their nodes when other nodes are added or removed, except for the fewest
-//! changes that balance the nodes ([`placement::rebucket`]). Only new chunks follow the new assignment; the leader
+//! changes that balance the nodes ([`crate::placement::BucketHosts::rebucket`]). Only new chunks follow the new assignment; the leader
 //! moves existing replicas.
 
 use std::fmt;
@@ -16,7 +16,6 @@ use crate::catalog::{
     Catalog, Chunk, ChunkState, Hypertable, Outcome, Reject, RowKey, Rule, Table, apply::Step,
     relations::compression::hypertable_of,
 };
-use crate::placement;
 
 /// A notice for the operator about a command that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -314,7 +313,14 @@ impl Catalog {
         let shrinks = by_name.len() < made.data_nodes.len();
         // Add partitions if a node would otherwise have none; remove some if there are fewer nodes than partitions.
         let follows = *repartition && ((grows && before < wanted) || (shrinks && before > wanted));
-        let after = if follows { wanted } else { before };
+        let after = match follows {
+            // Chunks of different cuts cannot be joined in place, so growth cuts seldom.
+            true if grows && self.has_zones() => {
+                (before * wanted.div_ceil(before).next_power_of_two()).min(PARTITIONS_MAX.into())
+            }
+            true => wanted,
+            false => before,
+        };
         let (column, name) = (&placing.column, &table.name);
         if after != before {
             let verb = if after > before { "increased" } else { "decreased" };
@@ -326,7 +332,7 @@ impl Catalog {
                 "insufficient number of partitions for dimension \"{column}\" of hypertable \"{name}\""
             ));
         }
-        *buckets = placement::rebucket(buckets, &by_name, after, factor);
+        *buckets = self.bucket_hosts(&by_name).rebucket(buckets, after, factor);
         next
     }
 

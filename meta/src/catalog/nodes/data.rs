@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step, check_zone};
 
 /// A data node as the catalog records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +40,9 @@ pub struct DataNode {
     /// The certificate by which other nodes recognise it; `None` in an open cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateId>,
+    /// The group of nodes with which it may fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl DataNode {
@@ -58,6 +61,7 @@ impl DataNode {
             health_since_ms: at_ms,
             disk_state: DiskState::Ready,
             certificate: None,
+            zone: None,
         }
     }
 }
@@ -169,6 +173,7 @@ impl fmt::Display for DataNode {
         let Self { rid, name, disk, rpc, http, .. } = self;
         write!(f, "data {rid} {name} disk={disk} rpc={rpc} http={http}")?;
         self.certificate.iter().try_for_each(|id| write!(f, " certificate={id}"))?;
+        self.zone.iter().try_for_each(|zone| write!(f, " zone={zone}"))?;
         f.write_str(if self.block_new_chunks { " blocked" } else { "" })?;
         f.write_str(if self.draining { " draining" } else { "" })?;
         f.write_str(if self.unavailable { " unavailable" } else { "" })?;
@@ -194,6 +199,8 @@ pub(crate) struct Arrival<'a> {
     pub(crate) rpc: &'a str,
     pub(crate) http: &'a str,
     pub(crate) certificate: Option<CertificateId>,
+    /// The zone of a new node.
+    pub(crate) zone: Option<&'a str>,
 }
 
 impl Catalog {
@@ -225,11 +232,15 @@ impl Catalog {
             )));
         }
         self.check_certificate(None, certificate)?;
+        arrival.zone.map(check_zone).transpose()?;
         let id = self.counters.node.next();
         let name = if name.is_empty() { self.free_name() } else { name.to_owned() };
         self.counters.node = id;
         let rid = Rid { node: id, incarnation: Incarnation(1) };
-        let node = DataNode::new((rid, disk), name, step.at_ms);
+        let node = DataNode {
+            zone: arrival.zone.map(str::to_owned),
+            ..DataNode::new((rid, disk), name, step.at_ms)
+        };
         let all: Vec<NodeId> = self.data_nodes.keys().copied().collect();
         let outcome = self.put_arrival(node, arrival, step);
         self.attach_everywhere(id, &all, step);

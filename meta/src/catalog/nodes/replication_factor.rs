@@ -22,6 +22,8 @@ use crate::catalog::{
 
 /// Default replication factor of a new cluster.
 const NEW_CLUSTER_FACTOR: u16 = 2;
+/// Least replication factor of a new reference table.
+const REFERENCE_FACTOR: u16 = 3;
 
 impl Hypertable {
     /// Returns the number of replicas below which a default factor never falls: a `min_in_sync` that an operator has raised.
@@ -53,6 +55,12 @@ impl Catalog {
         self.counters.default_replication_factor.unwrap_or(1)
     }
 
+    /// Returns the replication factor of a new reference table.
+    #[must_use]
+    pub fn default_copies(&self) -> u16 {
+        self.default_replication_factor().max(REFERENCE_FACTOR)
+    }
+
     /// Returns true if the table follows the default factor of the cluster, itself or through its source.
     #[must_use]
     pub fn has_default_factor(&self, table: &Table) -> bool {
@@ -81,14 +89,21 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         check_factor_range(factor)?;
+        let copies = Some(self.default_copies());
         self.counters.default_replication_factor = Some(factor);
+        let following = self
+            .all_tables()
+            .filter(|table| table.copies == copies && copies != Some(self.default_copies()));
+        for table in Vec::from_iter(following.cloned()) {
+            self.put_table(Table { copies: Some(self.default_copies()), ..table }, step);
+        }
         let before = self.tables.clone();
         self.align_all_factors(step);
         let changed = before.diff(&self.tables).count() as u64;
         Ok(Outcome::Nodes { changed, notices: Vec::new() })
     }
 
-    /// Gives a hypertable an explicit factor. The leader adds or removes replicas of existing chunks.
+    /// Gives a table an explicit factor. The leader adds or removes replicas of existing chunks.
     pub(crate) fn set_replication_factor(
         &mut self,
         id: TableId,
@@ -96,6 +111,11 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let mut table = self.existing(id)?.clone();
+        if table.hypertable().is_none() && self.has_zones() {
+            check_factor_range(factor)?;
+            self.put_table(Table { copies: Some(factor), ..table }, step);
+            return Ok(Outcome::Nodes { changed: 1, notices: Vec::new() });
+        }
         check_factor(&table.name, factor, hypertable_of(&table)?.data_nodes.len())?;
         let mut warnings = Vec::new();
         if self.chunks_of(id).any(|chunk| chunk.in_sync.len() < usize::from(factor)) {

@@ -124,6 +124,7 @@ impl Catalog {
         time.expect("the time column was checked").nullable = false;
         table.version += 1;
         table.oldest = table.version;
+        table.copies = None;
         table.kind = TableKind::Hypertable(Hypertable {
             distributed: spec.distributed,
             dimensions: self.new_dimensions(spec, &nodes, factor),
@@ -205,7 +206,7 @@ impl Catalog {
     ) -> Vec<Dimension> {
         let time = Rule::Time { interval: spec.interval, now_function: None };
         let hash = spec.space.as_ref().map(|(column, partitions)| {
-            let partitions = partitions.unwrap_or_else(|| default_partitions(nodes.len()));
+            let partitions = partitions.unwrap_or_else(|| self.default_partitions(nodes));
             let buckets = self.new_buckets(nodes, partitions, factor);
             (column.clone(), Rule::Hash { buckets })
         });
@@ -223,11 +224,6 @@ impl Catalog {
 #[must_use]
 pub fn default_min_in_sync(factor: u16) -> u16 {
     if factor >= FACTOR_OF_TWO_IN_SYNC { 2 } else { 1 }
-}
-
-/// Returns the default number of partitions: one per node, as in TimescaleDB.
-fn default_partitions(nodes: usize) -> u16 {
-    u16::try_from(nodes).unwrap_or(PARTITIONS_MAX).clamp(1, PARTITIONS_MAX)
 }
 
 /// Refuses a replication factor that is out of range.

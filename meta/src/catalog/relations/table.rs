@@ -61,6 +61,9 @@ pub struct Table {
     /// The foreign keys from and to the table that DISABLE TRIGGER ALL has found. Changes of its rows ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_keys: Vec<ForeignKeyId>,
+    /// The replication factor of a reference table, as far as there are data nodes; `None` for a replica on each of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u16>,
 }
 
 /// The two kinds of tables.
@@ -68,7 +71,7 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum TableKind {
-    /// A reference table: one chunk with a replica on every data node.
+    /// A reference table: one chunk, with [`Table::copies`] replicas.
     Reference,
     /// A hypertable, partitioned by its dimensions.
     Hypertable(Hypertable),
@@ -147,6 +150,7 @@ impl Catalog {
             replaced_up_to: None,
             triggers: Vec::new(),
             disabled_keys: Vec::new(),
+            copies: self.has_zones().then(|| self.default_copies()),
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,

@@ -60,12 +60,13 @@ impl Catalog {
         &self,
         table: TableId,
         range: &TimeRange,
-    ) -> impl Iterator<Item = &Chunk> {
+    ) -> impl DoubleEndedIterator<Item = &Chunk> {
         let first = self.time_slice_at(table, range.start()).unwrap_or(*range).start();
-        let (from, end) = ((table, first, i64::MIN, CHUNK_MIN), range.end());
-        let to = (table, i64::MAX, i64::MAX, CHUNK_MAX);
-        let corners = self.index.corners.range(from..=to);
-        corners.take_while(move |corner| corner.1 < end).filter_map(|corner| self.at(corner))
+        let corners = self
+            .index
+            .corners
+            .range((table, first, i64::MIN, CHUNK_MIN)..(table, range.end(), i64::MIN, CHUNK_MIN));
+        corners.filter_map(|corner| self.at(corner))
     }
 
     /// Returns the open chunk of each point, creating those that are missing.
@@ -224,14 +225,30 @@ impl Catalog {
     /// Chooses the replicas of a new chunk at this hash of the placing dimension.
     fn place(&self, table: &Table, hash: Option<i64>) -> Vec<Rid> {
         let candidates = self.candidates(table);
-        let nodes = match &table.kind {
-            // Joins with a reference table run wherever a hypertable has rows, so every node needs a replica.
-            TableKind::Reference => candidates.iter().map(|candidate| candidate.node).collect(),
-            TableKind::Hypertable(made) => {
-                placement::choose(made.bucket_nodes(hash), &candidates, made.replication_factor)
-            }
+        let count = table.hypertable().map_or(table.copies, |made| Some(made.replication_factor));
+        let nodes = match count {
+            Some(count) => placement::choose(
+                &self.preferred_nodes(table, hash),
+                &candidates,
+                count.into(),
+                &[],
+                &self.all_zones(),
+            ),
+            None => candidates.iter().map(|candidate| candidate.node).collect(),
         };
         nodes.iter().filter_map(|id| self.data_nodes.get(id)).map(|node| node.rid).collect()
+    }
+
+    /// Returns the nodes on which a chunk at this hash should lie. Reference tables share the oldest nodes, so that their
+    /// transactions and joins need no others.
+    pub(crate) fn preferred_nodes(&self, table: &Table, hash: Option<i64>) -> Vec<NodeId> {
+        match &table.kind {
+            TableKind::Hypertable(made) => made.bucket_nodes(hash).to_vec(),
+            TableKind::Reference if table.copies.is_none() => Vec::new(),
+            TableKind::Reference => {
+                self.data_nodes().filter(|node| node.is_open()).map(DataNode::id).collect()
+            }
+        }
     }
 
     /// Returns the nodes that may hold a new chunk of the table, ordered by name. Nodes with a slow disk are used only if

@@ -13,6 +13,12 @@ use crate::{
     placement,
 };
 
+/// Number of data nodes up to which a new hypertable has one bucket for each, and neighbours by name share them.
+const FEW_NODES: usize = 3;
+/// Buckets for each node of a larger cluster, and the number of all at which that falls: a batch has a part for each bucket.
+const BUCKETS_PER_NODE: usize = 4;
+const CHEAP_BUCKETS: usize = 64;
+
 /// A bucket of all hypertables with this number of partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,6 +46,7 @@ impl BucketMove {
     pub(crate) fn fits(&self, catalog: &Catalog, table: &Hypertable, nodes: &[NodeId]) -> bool {
         nodes.contains(&self.from)
             && !nodes.contains(&self.to)
+            && catalog.keeps_zones(nodes, self.from, self.to)
             && catalog.data_node(self.to).is_some_and(|to| catalog.takes_chunks_of(table, to))
     }
 
@@ -137,9 +144,39 @@ impl Catalog {
                 && other.data_nodes.len() == nodes.len()
                 && nodes.iter().all(|node| other.data_nodes.contains(node))
         });
+        let hosts = self.bucket_hosts(nodes);
+        let is_ring = !self.has_zones() || (nodes.len() <= FEW_NODES && hosts.zones.0.is_empty());
         match alike.min_by_key(|other| other.replication_factor.abs_diff(factor)) {
-            Some(model) => placement::copy_buckets(model.buckets(), nodes, factor),
-            None => placement::buckets(nodes, partitions, factor),
+            Some(model) if is_ring || model.replication_factor == factor || factor == 1 => {
+                placement::copy_buckets(model.buckets(), nodes, factor)
+            }
+            Some(model) => hosts.rebucket(model.buckets(), partitions.into(), factor),
+            None if is_ring => placement::buckets(nodes, partitions, factor),
+            None => {
+                hosts.rebucket(&placement::buckets(nodes, partitions, 1), partitions.into(), factor)
+            }
         }
+    }
+
+    /// Returns the partitions of a hypertable that names none. In a cluster that is large or has grown, it is cut like an
+    /// older one.
+    pub(crate) fn default_partitions(&self, nodes: &[NodeId]) -> u16 {
+        let mut count = nodes.len();
+        if self.has_zones() {
+            let grown = self.tables.values().filter_map(Table::hypertable).filter(|other| {
+                (count > FEW_NODES || !other.attached_unasked.is_empty())
+                    && other.data_nodes.len() == count
+            });
+            let alike = grown
+                .map(|other| other.buckets().len())
+                .find(|own| (count..=count * BUCKETS_PER_NODE * 2).contains(own));
+            let per_node = if count > FEW_NODES {
+                (CHEAP_BUCKETS / count).clamp(1, BUCKETS_PER_NODE)
+            } else {
+                1
+            };
+            count = alike.unwrap_or(count * per_node);
+        }
+        count.clamp(1, partition::PARTITIONS_MAX.into()) as u16
     }
 }

@@ -22,6 +22,15 @@ pub struct Standings {
     pub damaged: u64,
     /// Chunks without an in-sync replica on a node that serves reads.
     pub unavailable: u64,
+    /// Chunks with several replicas in one zone, although another zone could take one.
+    pub crowded: u64,
+}
+
+impl Table {
+    /// Returns the number of replicas of a reference table that could lie on so many nodes.
+    pub(crate) fn limit_copies(&self, nodes: usize) -> usize {
+        self.copies.map_or(nodes, |copies| nodes.min(copies.into()))
+    }
 }
 
 impl Catalog {
@@ -29,14 +38,14 @@ impl Catalog {
     #[must_use]
     pub fn replicas_wanted(&self, table: &Table) -> usize {
         match &table.kind {
-            TableKind::Reference => self.reference_replicas_wanted(),
+            TableKind::Reference => table.limit_copies(self.reference_replicas_wanted()),
             TableKind::Hypertable(made) => {
                 usize::from(made.replication_factor).min(made.data_nodes.len())
             }
         }
     }
 
-    /// Returns the number of replicas that each reference table should have.
+    /// Returns the greatest number of replicas that a reference table should have.
     pub(crate) fn reference_replicas_wanted(&self) -> usize {
         self.data_nodes().filter(|node| self.joins_here(node)).count()
     }
@@ -76,6 +85,8 @@ impl Catalog {
             let wanted = self.replicas_wanted(table);
             for chunk in self.chunks_of(table.id) {
                 sum.add(chunk, wanted, wrong(chunk.id));
+                sum.crowded +=
+                    u64::from(chunk.in_sync.len() <= wanted && self.is_crowded(chunk, table));
                 let serves = |node: &DataNode| node.serves();
                 let mut nodes = chunk.in_sync.iter().map(|rid| self.data_node(rid.node));
                 sum.unavailable += u64::from(!nodes.any(|node| node.is_some_and(serves)));

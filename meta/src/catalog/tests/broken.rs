@@ -29,6 +29,7 @@ fn whole() -> Catalog {
         rpc: at(),
         http: at(),
         certificate: Some(CertificateId([disk; 16])),
+        zone: None,
     };
     let time = Column::new("time", ColumnType::BigInt);
     let create = Command::CreateTable {

@@ -122,6 +122,7 @@ fn nodes() -> impl Strategy<Value = Command> {
         rpc: format!("host:{disk}"),
         http: String::new(),
         certificate: None,
+        zone: None,
     });
     let disk = (1u64..5, 1u64..3, 5u8..99);
     let reset = disk.prop_map(|(node, incarnation, disk)| Command::NodeReset {
@@ -288,7 +289,7 @@ pub(super) fn founded() -> Kept {
     for disk in 1..4 {
         let (name, rpc, http) = (String::new(), String::new(), String::new());
         let (rid, disk, certificate) = (None, DiskId([disk; 16]), None);
-        let data = Command::RegisterData { rid, name, disk, rpc, http, certificate };
+        let data = Command::RegisterData { rid, name, disk, rpc, http, certificate, zone: None };
         kept.apply(&data).unwrap();
     }
     kept

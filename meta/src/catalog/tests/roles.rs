@@ -121,6 +121,7 @@ pub(super) fn commands() -> impl Strategy<Value = Command> {
         rpc: String::new(),
         http: String::new(),
         certificate: Some(CertificateId([certificate; 16])),
+        zone: None,
     });
     let roles = prop_oneof![4 => made, 1 => dropped, 1 => given, 2 => granted, 1 => first];
     prop_oneof![4 => roles, 1 => token, 1 => used, 2 => certified]

@@ -194,6 +194,7 @@ fn data_definition(
                     .take_key("certificate")
                     .map(|byte| byte.parse().map(|byte| CertificateId([byte; 16])))
                     .transpose()?,
+                zone: None,
             }
         }
         ("table", [name]) => Command::CreateTable {

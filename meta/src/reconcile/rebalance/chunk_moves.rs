@@ -118,10 +118,13 @@ struct Round<'a> {
 impl Round<'_> {
     /// Returns a move that balances bytes, if there is one. Only with `splits_buckets` may a chunk leave its bucket.
     fn even_bytes(&self, splits_buckets: bool) -> Vec<Move> {
-        let balance = NodeBalance::of(self.scene, &self.bytes);
-        let Some((heavy, light, gap)) = balance.find_gap(TOLERATED_BYTES) else {
-            return Vec::new();
-        };
+        // The zones may forbid every move between the heaviest and the lightest of all nodes.
+        let balances = NodeBalance::of(self.scene, &self.bytes).with_zones(self.scene);
+        Vec::from_iter(balances.iter().find_map(|own| self.narrow_gap(own, splits_buckets)))
+    }
+
+    fn narrow_gap(&self, balance: &NodeBalance, splits_buckets: bool) -> Option<Move> {
+        let (heavy, light, gap) = balance.find_gap(TOLERATED_BYTES)?;
         // At most half of the difference; otherwise the heavy and the light node would change roles.
         let best = self.movable_groups(heavy, light, splits_buckets).flat_map(|chunks| {
             let small = chunks.range(..=(gap / 2, ChunkId(u64::MAX)));
@@ -135,7 +138,7 @@ impl Round<'_> {
             let (rows, bytes) = self.weights.both(chunk.id);
             (rows == 0, bytes, Reverse(rows), chunk.id)
         });
-        best.map(|chunk| Move { chunk: chunk.id, from: heavy, to: light }).into_iter().collect()
+        best.map(|chunk| Move { chunk: chunk.id, from: heavy, to: light })
     }
 
     /// Returns a move that balances rows, and a second one in the other direction if the first would unbalance the
@@ -247,6 +250,11 @@ impl Round<'_> {
         let target = catalog.data_node(to.node);
         group.in_sync.contains(&from)
             && group.in_sync.iter().all(|rid| rid.node != to.node)
+            && catalog.keeps_zones(
+                &Vec::from_iter(group.in_sync.iter().map(|rid| rid.node)),
+                from.node,
+                to.node,
+            )
             && table.zip(target).is_some_and(|(made, target)| catalog.takes_chunks_of(made, target))
     }
 

@@ -68,7 +68,7 @@ impl ChunkSizes {
     }
 
     /// Returns the size of one replica; `None` if no node reports the chunk.
-    pub(super) fn bytes_of(&self, id: ChunkId) -> Option<u64> {
+    pub(crate) fn bytes_of(&self, id: ChunkId) -> Option<u64> {
         self.bytes.get(&id).copied()
     }
 

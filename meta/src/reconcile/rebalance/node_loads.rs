@@ -73,6 +73,19 @@ impl NodeBalance {
         Self(nodes)
     }
 
+    /// Returns this balance, and then that of each zone.
+    pub(super) fn with_zones(self, scene: &Scene<'_>) -> Vec<Self> {
+        let mut zones = BTreeMap::<_, Vec<_>>::new();
+        for entry in &self.0 {
+            if let Some(zone) =
+                scene.catalog.data_node(entry.1.node).and_then(|node| node.zone.as_ref())
+            {
+                zones.entry(zone).or_default().push(*entry);
+            }
+        }
+        std::iter::once(self).chain(zones.into_values().map(Self)).collect()
+    }
+
     /// Returns the nodes, the lightest first.
     pub(super) fn nodes(&self) -> impl DoubleEndedIterator<Item = NodeId> {
         self.0.iter().map(|(_, rid)| rid.node)

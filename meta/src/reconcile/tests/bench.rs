@@ -89,10 +89,15 @@ impl Bench {
     }
 
     pub(super) fn add_node(&mut self) -> Rid {
+        self.add_node_in(None)
+    }
+
+    pub(super) fn add_node_in(&mut self, zone: Option<String>) -> Rid {
         let (rpc, http) = ("host:1".to_owned(), String::new());
         let disk = DiskId([self.seen.len() as u8 + 1; 16]);
         let name = String::new();
-        let command = Command::RegisterData { rid: None, name, disk, rpc, http, certificate: None };
+        let command =
+            Command::RegisterData { rid: None, name, disk, rpc, http, certificate: None, zone };
         let Outcome::Data(node) = self.apply(&command) else { panic!("a data node") };
         self.seen.insert(node.id(), SeenNode { rid: node.rid, ..SeenNode::default() });
         node.rid
@@ -120,7 +125,7 @@ impl Bench {
             acks: chunk.members().collect(),
             hash: 7,
             rows: 1,
-            table_version: 2,
+            table_version: self.catalog.tables[&chunk.table].version,
             keyed: false,
         };
         let txn = TxnId { access: AccessId(1), boot: Boot(1), seq: self.csn };
@@ -132,7 +137,7 @@ impl Bench {
         let chunk = self.catalog.chunk(id).expect("a chunk");
         let compression = self.compressed.get(&(id, rid.node)).copied();
         let (csn, chain) = (chunk.last_csn, chunk.chain);
-        let others = self.seen.values().filter_map(|node| node.chunks.get(&id));
+        let others = chunk.nodes().filter_map(|node| self.seen[&node].chunks.get(&id));
         let bytes = others.map(|at| at.bytes).max().unwrap_or(BYTES);
         let at = SeenChunk { csn, chain, bytes, compression, ..SeenChunk::default() };
         self.seen.get_mut(&rid.node).expect("seen").chunks.insert(id, at);
@@ -153,7 +158,7 @@ impl Bench {
         assert_eq!(index.unlisted, full.unlisted);
         assert_eq!(index.sizes, full.sizes);
         full.unsettled = self.catalog.chunks().map(|chunk| chunk.id).collect();
-        assert_eq!(actions, plan_unsettled(&scene, &full));
+        assert_eq!(actions, plan_unsettled(&scene, &full, crate::reconcile::plan::COPIES_PER_NODE));
         actions
     }
 

@@ -46,7 +46,7 @@ impl Bench {
         table.id
     }
 
-    fn add_slice(&mut self, table: TableId, time: i64, sizes: &[u64]) {
+    pub(super) fn add_slice(&mut self, table: TableId, time: i64, sizes: &[u64]) {
         for (bucket, kib) in (0..).zip(sizes) {
             let points = vec![vec![time, bucket_range(bucket, sizes.len() as u16).start().max(0)]];
             let Outcome::Chunks(chunks) = self.apply(&Command::EnsureChunks { table, points })
@@ -63,8 +63,14 @@ impl Bench {
         self.catalog.counters.time_ms = self.now_ms;
     }
 
-    fn report(&mut self, id: ChunkId, change: impl Fn(&mut SeenChunk)) {
-        self.seen.values_mut().filter_map(|node| node.chunks.get_mut(&id)).for_each(change);
+    pub(super) fn report(&mut self, id: ChunkId, change: impl Fn(&mut SeenChunk)) {
+        for node in self.catalog.chunk(id).into_iter().flat_map(Chunk::nodes) {
+            self.seen
+                .get_mut(&node)
+                .and_then(|own| own.chunks.get_mut(&id))
+                .into_iter()
+                .for_each(&change);
+        }
     }
 
     /// Like [`Self::rest`], with a rest after each move. Returns the moves.
@@ -89,7 +95,7 @@ impl Bench {
     }
 
     /// Returns the chunks that are not on exactly the nodes of their bucket.
-    fn scattered(&self) -> Vec<&Chunk> {
+    pub(super) fn scattered(&self) -> Vec<&Chunk> {
         let is_apart = |chunk: &&Chunk| {
             self.catalog.bucket_of(chunk).is_some_and(|(_, nodes)| {
                 chunk.nodes().collect::<BTreeSet<_>>() != nodes.iter().copied().collect()
@@ -98,7 +104,7 @@ impl Bench {
         self.catalog.chunks().filter(is_apart).collect()
     }
 
-    fn buckets(&self, table: TableId) -> &[Vec<NodeId>] {
+    pub(super) fn buckets(&self, table: TableId) -> &[Vec<NodeId>] {
         self.catalog.tables[&table].hypertable().expect("a hypertable").buckets()
     }
 

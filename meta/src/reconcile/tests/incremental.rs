@@ -90,9 +90,9 @@ fn a_plan_of_many_chunks_visits_only_those_that_receive_rows() {
 fn a_vain_search_for_an_exchange_visits_no_cold_chunk() {
     // One node has two large chunks that receive all rows, the other as many bytes in small chunks.
     let mut bench = Bench::new(2, 3, 1);
-    bench.multiply_chunks(&[2], 1_002);
+    bench.multiply_chunks(&[2], 402);
     for id in [1, 3].map(ChunkId) {
-        bench.seen.get_mut(&NodeId(1)).expect("seen").chunks[&id].bytes = 500 * BYTES;
+        bench.seen.get_mut(&NodeId(1)).expect("seen").chunks[&id].bytes = 200 * BYTES;
         bench.hot.insert(id, RATE);
     }
     bench.count_visits();

@@ -197,8 +197,8 @@ impl World {
         for node in 0..NODES {
             let (disk, name) = (disk_id(node, 0), String::new());
             let (rpc, http) = (String::new(), String::new());
-            let (rid, certificate) = (None, None);
-            commands.push(Command::RegisterData { rid, name, disk, rpc, http, certificate });
+            let (rid, certificate, zone) = (None, None, None);
+            commands.push(Command::RegisterData { rid, name, disk, rpc, http, certificate, zone });
         }
         let time = Column::new("time", ColumnType::BigInt);
         commands.push(Command::CreateTable {

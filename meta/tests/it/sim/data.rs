@@ -259,7 +259,8 @@ impl Cluster {
             rid = Some(data.rid);
         }
         let (rpc, http) = (name.clone(), String::new());
-        let command = Command::RegisterData { rid, name, disk, rpc, http, certificate: None };
+        let command =
+            Command::RegisterData { rid, name, disk, rpc, http, certificate: None, zone: None };
         match self.propose(access, &command) {
             Ok(Ok(Outcome::Data(data))) => Some(data.rid),
             _ => None,

@@ -9,13 +9,48 @@ use std::{
 };
 
 use hypertide_proto::ids::NodeId;
+use hypertide_runtime::admission::MemoryNeed;
 
 /// State that the fragments of a plan share with the reader of its rows. The default attempt cannot be repeated.
 #[derive(Debug, Default)]
 pub struct PlanAttempt {
     /// Nodes that failed in earlier attempts.
     avoided: BTreeSet<NodeId>,
+    pub terms: AttemptTerms,
     state: Mutex<AttemptState>,
+}
+
+/// The choices by which the runs of one query differ, beside their nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AttemptTerms {
+    pub queueing: Queueing,
+    pub first_chunks: Option<FirstChunks>,
+    /// True after a broadcast that was larger than its estimate.
+    pub avoids_exchanges: bool,
+}
+
+/// The way in which a run passes the admission queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Queueing {
+    /// It never waits, as it may start other queries or wait for locks.
+    #[default]
+    Exempt,
+    /// It waits if it is expected to need much memory.
+    ByEstimate,
+    /// It has run out of memory so many times, and waits until no other large query runs.
+    Alone(u8),
+}
+
+/// Limits the only scan of a query to its first time slices.
+#[derive(Clone, Copy, Debug)]
+pub struct FirstChunks {
+    /// Number of chunks after which no further slice begins.
+    pub count: usize,
+    pub descending: bool,
+    /// The result is right if it has so many rows.
+    pub rows: usize,
+    /// True if it must also be free of NULLs.
+    pub is_extreme: bool,
 }
 
 #[derive(Debug, Default)]
@@ -24,13 +59,16 @@ struct AttemptState {
     /// True if only another plan could replace the node of some fragment.
     is_fragile: bool,
     failed: BTreeSet<NodeId>,
+    has_omitted_chunks: bool,
+    has_large_broadcast: bool,
+    expected_bytes: usize,
 }
 
 impl PlanAttempt {
     /// Creates an attempt that avoids these nodes and can be repeated.
-    pub fn new(avoided: BTreeSet<NodeId>) -> Self {
+    pub fn new(avoided: BTreeSet<NodeId>, terms: AttemptTerms) -> Self {
         let state = AttemptState { is_repeatable: true, ..AttemptState::default() };
-        Self { avoided, state: Mutex::new(state) }
+        Self { avoided, terms, state: Mutex::new(state) }
     }
 
     /// Returns the nodes that failed in earlier attempts.
@@ -48,6 +86,31 @@ impl PlanAttempt {
         self.lock().is_fragile
     }
 
+    /// Records that [`AttemptTerms::first_chunks`] has had an effect.
+    pub fn omit_chunks(&self) {
+        self.lock().has_omitted_chunks = true;
+    }
+
+    pub fn has_omitted_chunks(&self) -> bool {
+        self.lock().has_omitted_chunks
+    }
+
+    /// Records the memory that a large plan is expected to need.
+    pub fn expect_bytes(&self, bytes: usize) {
+        self.lock().expected_bytes = bytes;
+    }
+
+    /// Returns the memory for which the run must wait; `None` if it starts at once.
+    pub fn awaited_bytes(&self) -> Option<MemoryNeed> {
+        match self.terms.queueing {
+            Queueing::Exempt => None,
+            Queueing::ByEstimate => {
+                Some(self.lock().expected_bytes).filter(|bytes| *bytes > 0).map(MemoryNeed::Bytes)
+            }
+            Queueing::Alone(_) => Some(MemoryNeed::All),
+        }
+    }
+
     /// Asks for a plan without the node. Returns false if there will be none. Each node causes at most one new plan.
     pub(crate) fn request_plan_without(&self, node: NodeId) -> bool {
         let mut state = self.lock();
@@ -56,11 +119,23 @@ impl PlanAttempt {
         is_granted
     }
 
+    /// Asks for a plan without exchanges and broadcasts. Returns false if there will be none.
+    pub(crate) fn request_plan_without_exchanges(&self) -> bool {
+        let mut state = self.lock();
+        state.has_large_broadcast = state.is_repeatable && !self.terms.avoids_exchanges;
+        state.has_large_broadcast
+    }
+
     /// Refuses further requests. Returns the attempt that replaces this one, if a fragment has asked for it.
     pub fn close(&self) -> Option<Self> {
         let mut state = self.lock();
         state.is_repeatable = false;
-        (!state.failed.is_empty()).then(|| Self::new(&self.avoided | &state.failed))
+        let terms = AttemptTerms {
+            avoids_exchanges: self.terms.avoids_exchanges || state.has_large_broadcast,
+            ..self.terms
+        };
+        (!state.failed.is_empty() || state.has_large_broadcast)
+            .then(|| Self::new(&self.avoided | &state.failed, terms))
     }
 
     fn lock(&self) -> MutexGuard<'_, AttemptState> {

@@ -49,6 +49,8 @@ pub struct ScanPlan {
     pub rows: u64,
     /// True if the planner may order joins by their rows.
     pub uses_statistics: bool,
+    /// Number of rows from which data nodes exchange them; `None` for never.
+    pub exchange_rows: Option<u64>,
     pub profile: Option<Arc<TableProfile>>,
     /// True if operators above the scan may run on the data nodes.
     pub pushdown: bool,

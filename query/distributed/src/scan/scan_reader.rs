@@ -16,7 +16,11 @@ use datafusion::{
     execution::memory_pool::MemoryPool,
     physical_plan::metrics::Count,
 };
-use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
+use hypertide_proto::{
+    error::RpcError,
+    ids::Csn,
+    predicate::{Term, Test},
+};
 use hypertide_sql::pg_types::stored_form::from_stored;
 use hypertide_storage::{
     ChunkStore, IndexLookup, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top,
@@ -223,6 +227,35 @@ impl Reader {
         Some(terms.collect::<Option<Vec<_>>>()?.concat())
     }
 
+    /// Excludes the first and the last series of a page if their rows in this chunk lie outside of it.
+    fn page_terms(&self, chunk: &ScannedChunk) -> Result<Vec<Term>> {
+        let (Some(ScanOrder { page: Some(page), column, descending, .. }), Some(time)) =
+            (&self.spec.order, &self.spec.time)
+        else {
+            return Ok(Vec::new());
+        };
+        let end = self
+            .bound
+            .above
+            .threshold
+            .as_ref()
+            .map(|own| own.page_end(page))
+            .transpose()?
+            .flatten();
+        let ends = [Some((page.series.clone(), page.time.clone())), end]
+            .into_iter()
+            .zip([*descending, !descending]);
+        let terms = ends.filter_map(|(end, is_upper)| {
+            let (series, test) = end?;
+            let is_outside = !self.spec.may_hold(chunk, &[Term { column: time.clone(), test }]);
+            is_outside.then(|| Term {
+                column: column.clone(),
+                test: if is_upper { Test::Lt(series) } else { Test::Gt(series) },
+            })
+        });
+        Ok(terms.collect())
+    }
+
     fn select_ranges(&mut self, mut rows: RecordBatch) -> Result<RecordBatch> {
         for selector in &mut self.selectors {
             let filter =
@@ -256,6 +289,7 @@ impl Reader {
         let binding = &self.bound.binding;
         let mut predicate = spec.predicate.clone();
         predicate.terms.extend(self.range_terms(chunk).into_iter().flatten());
+        predicate.terms.extend(self.page_terms(chunk)?);
         let request = ScanRequest {
             chunk: chunk.id,
             last: chunk.last,

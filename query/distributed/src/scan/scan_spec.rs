@@ -69,7 +69,7 @@ pub struct PageStart {
 }
 
 /// Part of a scan that is sent to the data nodes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ScanSpec {
     /// Table id.
     pub table: TableId,
@@ -167,26 +167,8 @@ impl ScanSpec {
             space,
             columns,
             stored: stored.collect(),
-            ids: BTreeSet::new(),
-            unconverted: BTreeSet::new(),
-            members: BTreeMap::new(),
             rows_only,
-            predicate: Predicate::default(),
-            tested: Vec::new(),
-            key_filters: Vec::new(),
-            ranges: Vec::new(),
-            sample: None,
-            text_conditions: Vec::new(),
-            indexes: Vec::new(),
-            expression_lookups: Vec::new(),
-            buckets: None,
-            order: None,
-            limit: None,
-            answer: None,
-            latest: None,
-            may_read_all: false,
-            has_single_groups: false,
-            chunks: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -270,6 +252,13 @@ impl ScanSpec {
             && self.sample.is_none()
             && !self.key_filters.iter().any(KeyFilter::selects_nearest)
             && self.ranges.iter().all(|own| own.nearest.is_none())
+    }
+
+    /// Returns true if the scan outputs only the first, last or nearest rows.
+    pub fn gives_few(&self) -> bool {
+        self.latest.as_ref().is_some_and(|own| own.by.is_some())
+            || self.buckets.is_some()
+            || self.key_filters.iter().any(KeyFilter::selects_nearest)
     }
 
     /// Returns how many chunks are worth reading in parallel: one if few rows are needed, and with an order by time only

@@ -11,9 +11,9 @@ use datafusion::{
     },
     physical_plan::{ExecutionPlan, sorts::sort::SortExec},
 };
-use hypertide_proto::predicate::{Term, Test};
+use hypertide_proto::predicate::{Term, Test, Value};
 
-use super::scan_spec::ScanOrder;
+use super::scan_spec::{PageStart, ScanOrder};
 use crate::scalar::value_of;
 
 /// Dynamic filter of a sort with a limit. It narrows as the sort sees rows, and all partitions share it.
@@ -59,6 +59,20 @@ impl TopkThreshold {
         };
         terms.push(Term { column: order.column.clone(), test });
         Ok(terms)
+    }
+
+    /// Returns the series of the last row of a page so far, and the test that the times of its earlier rows pass.
+    pub(super) fn page_end(&self, page: &PageStart) -> Result<Option<(Value, Test)>> {
+        let current = self
+            .0
+            .downcast_ref::<DynamicFilterPhysicalExpr>()
+            .map(DynamicFilterPhysicalExpr::current)
+            .transpose()?;
+        Ok(current.and_then(|own| {
+            let [series, time] = [threshold(&own)?, second_threshold(&own)?]
+                .map(|literal| value_of(literal.value()));
+            series.zip(time.map(if page.descending { Test::GtEq } else { Test::LtEq }))
+        }))
     }
 }
 

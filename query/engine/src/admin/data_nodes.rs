@@ -52,7 +52,7 @@ pub(super) const DETACH_DATA_NODE: AdminFunction = AdminFunction {
         optional("hypertable", Type::Regclass),
         flag("if_attached", false),
         flag("force", false),
-        flag("repartition", true),
+        flag("repartition", false),
         flag("drop_remote_data", false),
     ],
     right: Right::Define,
@@ -67,7 +67,7 @@ pub(super) const DELETE_DATA_NODE: AdminFunction = AdminFunction {
         required("node_name", Type::Name),
         flag("if_exists", false),
         flag("force", false),
-        flag("repartition", true),
+        flag("repartition", false),
         flag("drop_database", false),
     ],
     right: Right::Define,
@@ -123,7 +123,7 @@ pub(super) const DRAIN_DATA_NODE: AdminFunction = AdminFunction {
 
 pub(super) const SET_REPLICATION_FACTOR: AdminFunction = AdminFunction {
     name: "set_replication_factor",
-    summary: "Sets the number of replicas for the chunks of a hypertable.",
+    summary: "Sets the number of replicas of a hypertable or an ordinary table.",
     parameters: &[
         required("hypertable", Type::Regclass),
         required("replication_factor", Type::Integer),
@@ -323,10 +323,11 @@ async fn set_replication_factor(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<(), Error> {
-    let table = named_hypertable(session, frame, arguments)?;
+    let table = named_table(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let factor = check_factor(arguments.int("replication_factor")?)?;
-    let factor = fit_restored_factor(session, &table, factor);
+    let factor =
+        table.hypertable().map_or(factor, |_| fit_restored_factor(session, &table, factor));
     nodes(session, Command::SetReplicationFactor { table: table.id, factor }).await?;
     Ok(())
 }
@@ -455,16 +456,23 @@ fn named_hypertable(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Option<Arc<Table>>, Error> {
+    match named_table(session, frame, arguments)? {
+        Some(table) if table.kind == TableKind::Reference => {
+            Err(Error::of("TS001", format_args!("table \"{}\" is not a hypertable", table.name)))
+        }
+        table => Ok(table),
+    }
+}
+
+fn named_table(
+    session: &Session,
+    frame: &Frame,
+    arguments: &Arguments,
+) -> Result<Option<Arc<Table>>, Error> {
     let Some(relation) = arguments.text("hypertable")? else { return Ok(None) };
     let (schema, name) = frame.split_regclass(&relation)?;
-    let path = &session.search_path();
-    let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
-    match &table.kind {
-        TableKind::Hypertable(_) => Ok(Some(table)),
-        TableKind::Reference => {
-            Err(Error::of("TS001", format_args!("table \"{name}\" is not a hypertable")))
-        }
-    }
+    find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, &session.search_path())
+        .map(Some)
 }
 
 fn shown(node: &DataNode) -> AlteredNodeRow {

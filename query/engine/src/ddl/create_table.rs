@@ -141,6 +141,7 @@ async fn define<'a>(
         replaced_up_to: None,
         triggers: Vec::new(),
         disabled_keys: Vec::new(),
+        copies: None,
         dropped: Vec::new(),
         kind,
         created_ms: 0,

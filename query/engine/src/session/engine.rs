@@ -19,6 +19,7 @@ use hypertide_planner::context::{PlannerSetup, runtime_env};
 use hypertide_proto::client::Channels;
 use hypertide_runtime::{
     Error,
+    admission::AdmissionQueue,
     backends::Backends,
     statistics::temp_files::TempFiles,
     worker_pool::{WorkerPool, cores},
@@ -97,6 +98,8 @@ pub struct Engine {
     pub suspects: Suspects,
     /// Response times of the data nodes.
     pub latencies: LatencyTracker,
+    /// The queue of large queries.
+    pub admission: Arc<AdmissionQueue>,
     /// Per-view queue of REFRESH MATERIALIZED VIEW.
     pub refresh_queues: RefreshQueues,
     /// Tables whose optimistic writes were refused lately.
@@ -175,6 +178,7 @@ impl Engine {
         let waits =
             WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
         let engine = Self {
+            admission: Arc::new(AdmissionQueue::new(config.memory_bytes, cores())),
             temp_files: Arc::new(TempFiles::new(Arc::clone(&runtime), config.dir.clone())),
             _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
             locks,

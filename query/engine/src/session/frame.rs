@@ -52,6 +52,7 @@ pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
 /// Setting that turns off the indexes of ordinary tables.
 const INDEXES: &str = "hypertide.enable_indexes";
 /// Setting that turns off the samples of tables and the ordering of joins.
+const EXCHANGE_ROWS: &str = "hypertide.exchange_min_rows";
 const STATISTICS: &str = "hypertide.enable_statistics";
 /// Setting that turns off the Bloom filters of blocks.
 pub(crate) const BLOOM_FILTERS: &str = "hypertide.enable_bloom_filters";
@@ -123,6 +124,9 @@ impl Frame {
             latencies: engine.latencies.clone(),
             queries: Arc::clone(&engine.queries),
             plans: Arc::new(plans.register(&engine.runtime.memory_pool)),
+            admission: Arc::clone(&engine.admission),
+            backend: session.backend.clone(),
+            exchange_rows: settings.get(EXCHANGE_ROWS).and_then(|rows| rows.parse().ok()),
             hedged: settings.on(HEDGED),
             snapshot: snapshot.clone(),
             _lease: Arc::new(engine.leases.acquire(snapshot.csn)),

@@ -39,6 +39,7 @@ impl WriteNeeds {
             replaced_up_to: _,
             triggers,
             disabled_keys: _,
+            copies: _,
         } = table;
         Self {
             routing: table.hypertable().is_some(),

@@ -314,6 +314,7 @@ async fn data_node(
         rpc: rpc.clone(),
         http: "127.0.0.1:1".to_owned(),
         channels: channels.clone(),
+        zone: None,
     };
     let node = DataNode::start(config).await.expect("it starts");
     let fragments =

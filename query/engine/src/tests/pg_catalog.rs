@@ -242,7 +242,7 @@ fn psql_describes_a_view() {
     assert_eq!(relation, ["0,v,f,t,f,f,f,f,f,,0,,p,n,NULL"]);
     let columns = client.rows(&of_view(COLUMNS));
     assert_eq!(columns.first().unwrap(), "node_name,text,NULL,f,NULL,,");
-    assert_eq!(columns.len(), 12);
+    assert_eq!(columns.len(), 13);
 
     let all = client.rows(ALL_RELATIONS);
     for relation in [

@@ -5,6 +5,7 @@
 //! rows, `> EXPLAIN SELECT` the plan, `> INSERT INTO t SELECT` commits rows.
 
 mod cluster;
+mod exchanges;
 mod failing;
 mod foreign;
 mod removed;

@@ -2,6 +2,7 @@
 
 mod batch_kernels;
 mod long_histories;
+mod many_chunks;
 mod nearest_rows;
 mod statistics;
 

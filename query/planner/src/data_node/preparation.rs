@@ -12,7 +12,8 @@ use datafusion::{
 };
 use datafusion_proto::bytes::physical_plan_from_bytes_with_extension_codec;
 use hypertide_distributed::{
-    ChunkScanExec, FragmentCodec, ScanSpec, check_operators, partition_scans, rpc_error,
+    ChunkScanExec, FROZEN_VERSION, FragmentCodec, FrozenScan, ScanSpec, check_operators,
+    partition_scans, rpc_error,
     template::{TemplateRows, instantiate},
 };
 use hypertide_proto::{
@@ -66,7 +67,9 @@ impl FragmentPreparer {
         request: &ExecuteRequest,
         store: &ChunkStore,
     ) -> Result<Plan, RpcError> {
-        let plan = if request.scan_rows.is_empty() {
+        let plan = if request.plan_version == FROZEN_VERSION {
+            return FrozenScan::decode(&request.plan).map_err(invalid);
+        } else if request.scan_rows.is_empty() {
             read_used_members(&self.decode(&request.plan)?)
                 .and_then(|plan| adapt_to_chunks(&plan, store))
         } else {

@@ -44,11 +44,11 @@ impl ReplySender {
     }
 
     /// Ends the answer with its metrics or its error.
-    pub(super) async fn finish(mut self, outcome: Result<FragmentMetrics, RpcError>) {
+    pub(super) async fn finish(&mut self, outcome: Result<FragmentMetrics, RpcError>) {
         let group = outcome.map(|metrics| {
             let last = self.held.pop().unwrap_or_default();
             self.held.push(ExecuteReply { metrics: Some(metrics), ..last });
-            self.held
+            std::mem::take(&mut self.held)
         });
         // An error means that the reader is gone.
         let _ = self.groups.send(group).await;
@@ -90,7 +90,7 @@ impl Stream for ReplyStream {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while !self.has_ended {
             if let Some(reply) = self.current.next() {
-                self.has_ended = reply.metrics.is_some();
+                self.has_ended = reply.metrics.as_ref().is_some_and(|own| !own.keeps_shares);
                 return Poll::Ready(Some(Ok(reply)));
             }
             match ready!(self.groups.poll_recv(cx)).unwrap_or_else(|| Err(ended_early())) {

@@ -22,7 +22,9 @@ use datafusion::{
         windows::{BoundedWindowAggExec, WindowAggExec},
     },
 };
-use hypertide_distributed::{AsofJoinExec, ChunkScanExec, RemoteFragmentExec, ScanSpec, Spread};
+use hypertide_distributed::{
+    AsofJoinExec, ChunkScanExec, ExchangeExec, RemoteFragmentExec, ScanSpec, Spread,
+};
 use hypertide_proto::schema;
 
 use super::{Plan, push_down::filter_and_project::can_travel, with_inputs};
@@ -34,6 +36,8 @@ pub(super) struct ColumnSource<'a> {
     pub(super) column: &'a schema::Column,
     /// True if its integers have another width by now.
     is_cast: bool,
+    /// True if the hash of these values decides which node has a row.
+    places_rows: bool,
 }
 
 /// Returns the source of an expression over `plan`; `None` if it is computed, or if a limit or a window lets rows with
@@ -57,11 +61,21 @@ pub(super) fn column_source<'a>(
     source_at(expr.downcast_ref::<Column>()?.index(), plan)
 }
 
-/// Returns true if an expression over `plan` is the column by whose hash a hypertable is spread over the data nodes.
+/// Returns true if an expression over `plan` is the column by whose hash a hypertable or an exchange spreads its rows.
 pub(super) fn is_hash_column(expr: &Arc<dyn PhysicalExpr>, plan: &Plan) -> bool {
-    column_source(expr, plan)
-        .filter(|source| !source.is_cast)
-        .is_some_and(|source| source.scan.spec().space.as_ref() == Some(&source.column.name))
+    column_source(expr, plan).is_some_and(|source| source.places_rows && !source.is_cast)
+}
+
+/// Returns the operators of a plan, also those within its fragments.
+pub(super) fn all_operators(plan: &Plan) -> Vec<&Plan> {
+    let (mut all, mut open) = (Vec::new(), vec![plan]);
+    while let Some(node) = open.pop() {
+        open.extend(
+            node.children().into_iter().chain(node.downcast_ref().map(RemoteFragmentExec::inner)),
+        );
+        all.push(node);
+    }
+    all
 }
 
 /// Returns the functions of a window operator.
@@ -119,7 +133,13 @@ pub(super) fn only_moves_rows(plan: &Plan) -> bool {
 
 fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
-        return Some(ColumnSource { scan, column: scan.spec().columns.get(at)?, is_cast: false });
+        let column = scan.spec().columns.get(at)?;
+        return Some(ColumnSource {
+            scan,
+            column,
+            is_cast: false,
+            places_rows: scan.spec().space.as_ref() == Some(&column.name),
+        });
     }
     if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
         return source_at(at, fragment.inner()).filter(|_| fragment.grows());
@@ -142,6 +162,12 @@ fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     let is_column = |key: &Arc<dyn PhysicalExpr>| {
         key.downcast_ref::<Column>().is_some_and(|key| key.index() == at)
     };
+    if let Some(exchange) = plan.downcast_ref::<ExchangeExec>() {
+        return Some(ColumnSource {
+            places_rows: matches!(&exchange.keys[..], [key] if is_column(key)),
+            ..source_at(at, input)?
+        });
+    }
     let passes_on = match window_functions(plan.as_ref()) {
         Some(functions) => {
             functions.iter().all(|function| function.partition_by().iter().any(is_column))

@@ -2,6 +2,7 @@
 //! rows.
 
 pub(super) mod aggregate;
+mod exchange;
 pub(super) mod expression_lookups;
 pub(super) mod filter_and_project;
 mod fragment_depth;
@@ -28,9 +29,9 @@ use datafusion::{
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
     },
 };
-use hypertide_distributed::RemoteFragmentExec;
+use hypertide_distributed::{ChunkScanExec, ExchangeExec, RemoteFragmentExec};
 
-use super::{Plan, with_inputs};
+use super::{Plan, column_source::all_operators, with_inputs};
 
 /// One push-down step: returns the replacement of a plan node, or `None` if the step does not apply.
 type Step = fn(&Plan) -> Result<Option<Plan>>;
@@ -45,15 +46,39 @@ const STEPS: [Step; 6] = [
     sort_and_limit::push,
 ];
 
+/// Pushes operators down, and lets scans return only last rows. A plan that can do so has too few rows for an exchange.
+pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
+    let plan = last_rows::read_last_rows(&push_operators(planned, Some(false))?)?;
+    if !has_exchange(&plan) {
+        return Ok(plan);
+    }
+    let plain = last_rows::read_last_rows(&push_operators(planned, None)?)?;
+    let is_few = |node: &Plan| {
+        node.downcast_ref::<ChunkScanExec>().is_some_and(|own| own.spec().gives_few())
+    };
+    Ok(if all_operators(&plain).into_iter().any(is_few) { plain } else { plan })
+}
+
+pub(crate) fn has_exchange(plan: &Plan) -> bool {
+    all_operators(plan).iter().any(|node| node.is::<ExchangeExec>())
+}
+
 /// Moves each node whose inputs are fragments into them, if a step allows that. A node that stays on the access node ends
 /// the fragment, because its parent no longer has a fragment as input.
-pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
+///
+/// `is_reduced` tells whether few of the node's rows reach the result; `None` rules out the step [`exchange`].
+fn push_operators(planned: &Plan, is_reduced: Option<bool>) -> Result<Plan> {
+    let below = is_reduced.map(|own| exchange::reduces_input(planned, own));
     let inputs = planned.children().into_iter().zip(planned.required_input_ordering());
-    let inputs = inputs.map(|(input, order)| sorted_as(order, push_down(input)?));
+    let inputs = inputs.map(|(input, order)| sorted_as(order, push_operators(input, below)?));
     let inputs = inputs.collect::<Result<Vec<_>>>()?;
     let node = with_inputs(planned, inputs.clone())?;
-    for step in STEPS.iter().filter(|_| limits_can_travel(&node)) {
-        if let Some(pushed) = step(&node)?
+    let steps = STEPS
+        .iter()
+        .map(|step| step(&node))
+        .chain(is_reduced.into_iter().map(|own| exchange::push(&node, own)));
+    for pushed in limits_can_travel(&node).then_some(steps).into_iter().flatten() {
+        if let Some(pushed) = pushed?
             && !fragment_depth::has_too_deep_fragment(&pushed)?
         {
             // The operators above a single partition rely on seeing all rows.

@@ -3,6 +3,7 @@
 //! Conditions on a table are [tested on its sample](scan_estimate). Joins and groups follow from the numbers of distinct values,
 //! as if columns were independent.
 
+pub(crate) mod memory_estimate;
 pub(crate) mod scan_estimate;
 
 use std::{collections::HashMap, sync::Arc};

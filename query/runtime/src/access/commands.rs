@@ -93,6 +93,8 @@ impl Rights {
             | Command::BlockNewChunks(_)
             | Command::SetHealth { .. }
             | Command::SetDiskState { .. }
+            | Command::SetLearner { .. }
+            | Command::SetZone { .. }
             | Command::NodeReset { .. }
             | Command::Shrink { .. }
             | Command::Return { .. }

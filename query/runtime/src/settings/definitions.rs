@@ -58,6 +58,7 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
     Known("hypertide.enable_statistics", "on", Kind::Bool),
     Known("hypertide.enable_summaries", "on", Kind::Bool),
+    Known("hypertide.exchange_min_rows", "200000", Kind::Int(-1, i32::MAX as i64)),
     Known(
         "hypertide.read_consistency",
         "linearizable",

@@ -44,6 +44,7 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("hypertide.enable_pushdown", "Runs filters, aggregates and joins on data nodes."),
         ("hypertide.enable_statistics", "Lets the planner sample tables and order joins by their rows."),
         ("hypertide.enable_summaries", "Lets scans answer from zone maps and end early."),
+        ("hypertide.exchange_min_rows", "Rows from which data nodes exchange them; 0 for wherever possible, -1 for never."),
         ("hypertide.use_caggs", "Lets queries of a hypertable read its continuous aggregates."),
     ]),
     ("Connections and Authentication", &[

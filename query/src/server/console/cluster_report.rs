@@ -118,6 +118,7 @@ fn describe_table(catalog: &Catalog, rights: &Rights, table: &Table) -> Option<V
         None => relation.kind(),
     };
     rights.allows(Right::Measure, relation.into()).then(|| {
+        let copies = table.copies.filter(|own| usize::from(*own) < catalog.data_nodes().count());
         json!({
             "id": table.id.0,
             "oid": oid::of_relation(table.id),
@@ -125,7 +126,7 @@ fn describe_table(catalog: &Catalog, rights: &Rights, table: &Table) -> Option<V
             "name": relation.name(),
             "kind": kind,
             "chunks": catalog.chunk_count(table.id),
-            "replicas": table.hypertable().map(|made| made.replication_factor),
+            "replicas": table.hypertable().map(|made| made.replication_factor).or(copies),
         })
     })
 }

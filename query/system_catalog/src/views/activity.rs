@@ -89,6 +89,7 @@ fn row(
     let wait = match awaited {
         _ if !visible => None,
         Some(lock) => Some(("Lock", lock.lock_type())),
+        None if activity.is_queued && activity.active => Some(("IPC", "AdmissionQueue")),
         None => (!activity.active).then_some(("Client", "ClientRead")),
     };
     ActivityRow {

@@ -248,7 +248,7 @@ typed_row! {
         node_name: Text,
         role: Text,
         state: Text,
-        /// voter for access nodes; active, draining or drained for data nodes.
+        /// voter or learner for access nodes; active, draining or drained for data nodes.
         membership: Text,
         leader: Option<Bool>,
         chunks: Option<Int8>,
@@ -258,6 +258,7 @@ typed_row! {
         new_chunks_blocked: Option<Bool>,
         incarnation: Option<Int8>,
         rpc: Text,
+        zone: Option<Text>,
     }
 }
 
@@ -279,6 +280,7 @@ pub(crate) fn nodes(_image: &Image, status: &StatusReply) -> Vec<NodeRow> {
             free_bytes: of_data(node.free_bytes),
             new_chunks_blocked: data.then_some(node.blocked),
             incarnation: of_data(node.incarnation),
+            zone: node.zone.clone(),
             rpc: node.rpc.clone(),
         });
     }

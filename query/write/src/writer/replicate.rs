@@ -30,7 +30,8 @@ use crate::{
     write_context::WriteContext,
 };
 
-/// Deliveries of one transaction in flight at a time; of parts that are sent again, this many to each disk.
+/// Deliveries of one transaction in flight at a time; of parts that are sent again, this many to each disk. A small batch
+/// goes to all its disks at once.
 const DELIVERIES_MAX: usize = 8;
 /// Greatest size of a delivery of several parts, before and after decoding, in full parts. A gRPC message holds at least eight.
 const DELIVERY_PARTS: usize = 2;
@@ -47,8 +48,14 @@ impl Writer {
         deadline: Instant,
     ) -> Result<(), Error> {
         let mut by_disk: BTreeMap<Rid, Vec<(ChunkId, u32)>> = BTreeMap::new();
+        let mut fresh_bytes = 0;
         for (chunk, numbers) in fresh {
             let Some(share) = self.shares.get(&chunk) else { continue };
+            fresh_bytes += numbers
+                .iter()
+                .filter_map(|number| share.part(*number))
+                .map(|part| part.decoded_bytes as usize)
+                .sum::<usize>();
             for rid in share.needed() {
                 by_disk
                     .entry(rid)
@@ -56,9 +63,11 @@ impl Writer {
                     .extend(numbers.iter().map(|number| (chunk, *number)));
             }
         }
+        let in_flight_max =
+            DELIVERIES_MAX.max(if fresh_bytes <= self.part_bytes() { by_disk.len() } else { 0 });
         for (rid, parts) in by_disk {
             for parts in self.deliveries(parts) {
-                while self.under_way.len() >= DELIVERIES_MAX {
+                while self.under_way.len() >= in_flight_max {
                     self.join_one().await;
                 }
                 self.send(rid, parts, deadline);

@@ -98,6 +98,7 @@ fn register_data(disk: u8, rpc: &str) -> Command {
         rpc,
         http,
         certificate: None,
+        zone: None,
     }
 }
 

@@ -52,7 +52,7 @@ fn round_trip(rows: &RecordBatch) -> (Segment, EncodedSegment) {
     let keys: Vec<String> = ["boolean", "text", "location"].map(str::to_owned).to_vec();
     round_trip_with(
         rows,
-        EncodeOptions { effort: Effort::Strong, keys: &keys, parses_strings: true },
+        EncodeOptions { effort: Effort::Strong, keys: &keys, parses_strings: true, helpers: 2 },
     );
     round_trip_with(rows, EncodeOptions::default())
 }
@@ -289,7 +289,8 @@ fn ask(column: &str, test: Test) -> Predicate {
 fn the_rows_of_a_series_are_known_without_a_block() {
     let rows = series(&[5000, 5000, 100, 10_000, 30]);
     let keys = ["location", "rack", "absent", "location"].map(str::to_owned);
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true };
+    let options =
+        EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true, helpers: 2 };
     let (segment, encoded) = round_trip_with(&rows, options);
     assert_eq!(segment.key_columns().collect::<Vec<_>>(), ["location", "rack"]);
     // A block that is half full ends at the end of a series.
@@ -321,7 +322,8 @@ fn the_rows_of_a_series_are_known_without_a_block() {
 #[test]
 fn short_series_have_no_index() {
     let keys = ["location".to_owned()];
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true };
+    let options =
+        EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: true, helpers: 2 };
     let (segment, _) = round_trip_with(&series(&[4; 100]), options);
     assert_eq!(segment.key_columns().count(), 0);
     let asked = ask("location", Test::IsNull);
@@ -398,8 +400,10 @@ fn much_effort_makes_less() {
     let columns: [(&str, ArrayRef); 2] = [("a", Arc::new(roots)), ("b", Arc::new(texts))];
     let rows = batch(columns.into_iter());
     let bytes = |effort| -> usize {
-        let (_, encoded) =
-            round_trip_with(&rows, EncodeOptions { effort, keys: &[], parses_strings: true });
+        let (_, encoded) = round_trip_with(
+            &rows,
+            EncodeOptions { effort, keys: &[], parses_strings: true, helpers: 2 },
+        );
         encoded.extents.iter().map(Vec::len).sum()
     };
     let (fast, strong) = (bytes(Effort::Fast), bytes(Effort::Strong));

@@ -312,7 +312,8 @@ fn the_header_has_its_bytes() {
     let rows = weather(40);
     let csns: Vec<u64> = (1..=40).collect();
     let keys = ["location".to_owned()];
-    let options = EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: false };
+    let options =
+        EncodeOptions { effort: Effort::Fast, keys: &keys, parses_strings: false, helpers: 2 };
     let encoded = encode_with(KEY, &rows, &csns, options).expect("it encodes");
     let hex = "\
          4854736702000001303132333435363738396162636465660700000000000000ffffffffffff\

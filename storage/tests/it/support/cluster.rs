@@ -283,6 +283,7 @@ pub async fn data_node_on(
         rpc: rpc.clone(),
         http: "127.0.0.1:1".into(),
         channels: Channels::default(),
+        zone: None,
     };
     let node = DataNode::start_on(config, disk).await.unwrap();
     let server = tonic::transport::Server::builder().add_routes(node.routes());

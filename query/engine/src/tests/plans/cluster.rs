@@ -36,7 +36,7 @@ use hypertide_proto::{
     schema::{Column, ColumnType, TableSchema},
     time::DAY_MICROS,
     wire::query::{
-        ExecuteReply, ExecuteRequest,
+        ExecuteReply, ExecuteRequest, TakeShareRequest,
         fragments_server::{Fragments, FragmentsServer},
     },
 };
@@ -83,6 +83,10 @@ pub(super) enum Trouble {
     Silence { after: usize },
     /// The first message is delayed.
     Late { by: Duration },
+    /// It runs only frozen scans, as a node of another release does.
+    OtherVersion,
+    /// Its shares end after their first message.
+    CutShares,
 }
 
 /// Fragment service that injects faults.
@@ -95,15 +99,31 @@ struct Troubled {
 #[tonic::async_trait]
 impl Fragments for Troubled {
     type ExecuteStream = BoxStream<'static, Result<ExecuteReply, Status>>;
+    type TakeShareStream = Self::ExecuteStream;
+
+    async fn take_share(
+        &self,
+        request: Request<TakeShareRequest>,
+    ) -> Result<Response<Self::ExecuteStream>, Status> {
+        let replies = self.fragments.take_share(request).await?.into_inner();
+        let is_cut = *self.trouble.lock().expect("nobody panicked") == Trouble::CutShares;
+        Ok(Response::new(replies.take(if is_cut { 1 } else { usize::MAX }).boxed()))
+    }
 
     async fn execute(
         &self,
         request: Request<ExecuteRequest>,
     ) -> Result<Response<Self::ExecuteStream>, Status> {
-        let replies = self.fragments.execute(request).await?.into_inner();
         let trouble = *self.trouble.lock().expect("nobody panicked");
+        let mut request = request;
+        if trouble == Trouble::OtherVersion
+            && request.get_ref().plan_version != hypertide_distributed::FROZEN_VERSION
+        {
+            request.get_mut().plan_version += 1;
+        }
+        let replies = self.fragments.execute(request).await?.into_inner();
         let replies = match trouble {
-            Trouble::None => replies.boxed(),
+            Trouble::None | Trouble::OtherVersion | Trouble::CutShares => replies.boxed(),
             Trouble::Break { after } => {
                 let broken = stream::iter([Err(Status::unavailable("it broke"))]);
                 replies.take(after).chain(broken).boxed()
@@ -126,8 +146,10 @@ impl Fragments for Troubled {
     ) -> Result<Response<ExecuteReply>, Status> {
         let trouble = *self.trouble.lock().expect("nobody panicked");
         match trouble {
-            Trouble::None => {}
-            Trouble::Break { .. } => return Err(Status::unavailable("it broke")),
+            Trouble::None | Trouble::CutShares => {}
+            Trouble::Break { .. } | Trouble::OtherVersion => {
+                return Err(Status::unavailable("it broke"));
+            }
             Trouble::Late { by } => tokio::time::sleep(by).await,
             Trouble::Silence { .. } => std::future::pending().await,
         }
@@ -165,6 +187,8 @@ pub(super) struct Cluster {
     /// True if data nodes also serve requests about chunks. If not, they do not answer probes either, so that a test
     /// can make one fall silent.
     ordered: bool,
+    /// True to plan exchanges for any number of rows.
+    pub(super) exchanges: bool,
     dir: TempDir,
 }
 
@@ -227,7 +251,15 @@ impl Cluster {
         // Plans are compared as text, so they must not depend on the number of cores.
         let planner = PlannerSetup::new(Arc::clone(&engine.runtime), 2);
         let engine = Arc::new(Engine { planner, ..Engine::clone(&engine) });
-        let mut cluster = Self { engine, data: BTreeMap::new(), access, version_age, ordered, dir };
+        let mut cluster = Self {
+            engine,
+            data: BTreeMap::new(),
+            access,
+            version_age,
+            ordered,
+            exchanges: false,
+            dir,
+        };
         for number in 1..=nodes {
             cluster.start_data(&format!("d{number}"), bind().await).await;
         }
@@ -240,6 +272,7 @@ impl Cluster {
         let dir = self.dir.path().join(name);
         let version_age = self.version_age;
         let config = NodeConfig {
+            zone: None,
             store: StoreConfig { space_reserve_bytes: 0, version_age, ..StoreConfig::new(dir) },
             name: name.to_owned(),
             access: vec![self.access.clone()],
@@ -423,6 +456,12 @@ impl Cluster {
             (FILTER_CACHE, summaries),
         ] {
             session.settings.set(name, &on.to_string(), SettingScope::Session).expect("a setting");
+        }
+        if self.exchanges {
+            session
+                .settings
+                .set("hypertide.exchange_min_rows", "0", SettingScope::Session)
+                .expect("a setting");
         }
         session.frame().await.expect("a snapshot")
     }

@@ -172,7 +172,7 @@ fn needless_partial(node: &Plan) -> Option<&AggregateExec> {
 }
 
 /// Returns the same aggregate in another mode over another input.
-fn remade(
+pub(super) fn remade(
     aggregate: &AggregateExec,
     mode: AggregateMode,
     input: Arc<dyn ExecutionPlan>,

@@ -9,6 +9,7 @@ use datafusion::{
     common::tree_node::{TreeNode as _, TreeNodeRecursion},
     error::Result,
     physical_expr::PhysicalExprRef,
+    physical_plan::coalesce_partitions::CoalescePartitionsExec,
 };
 use datafusion_proto::{
     bytes::physical_plan_to_bytes_with_extension_codec, protobuf::PhysicalPlanNode,
@@ -26,7 +27,10 @@ pub(super) fn has_too_deep_fragment(plan: &Plan) -> Result<bool> {
     plan.exists(|node| match node.downcast_ref::<RemoteFragmentExec>() {
         // Counting does not suffice, since the encoder flattens chains of AND and OR.
         Some(fragment) if plan_depth(fragment.inner())? > UNTESTED_LEVELS_MAX => {
-            let inner = Arc::clone(fragment.inner());
+            // As the source of an exchange, it gets up to two more operators.
+            let inner = (0..2).fold(fragment.without_sources()?, |own, _| {
+                Arc::new(CoalescePartitionsExec::new(own))
+            });
             let bytes = physical_plan_to_bytes_with_extension_codec(inner, &FragmentCodec)?;
             Ok(PhysicalPlanNode::decode(bytes).is_err())
         }

@@ -22,6 +22,7 @@
 //! | `VACUUM (FULL, ANALYZE) t` | `VACUUM ANALYZE t`; the other options have no effect |
 
 pub(super) mod asof_join;
+mod grouping_items;
 mod locking_words;
 mod optional_words;
 mod table_sample;
@@ -151,6 +152,7 @@ impl Rewrite<'_> {
                 self.replace(at..at + 2, vec![Token::make_word("", Some('"')), Token::Eq]);
             }
             Keyword::ASOF => self.asof_join(at),
+            Keyword::CUBE | Keyword::ROLLUP | Keyword::SETS => self.grouping_items(at + 1),
             Keyword::ONLY => self.only(at),
             Keyword::CONFLICT => self.conflict_target(at),
             Keyword::UNIQUE => return self.unique_column(at),

@@ -14,7 +14,7 @@ use datafusion::physical_plan::{
     sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
     windows::{BoundedWindowAggExec, WindowAggExec},
 };
-use hypertide_distributed::{ChunkScanExec, RemoteFragmentExec, TimeMergeExec};
+use hypertide_distributed::{ChunkScanExec, ExchangeExec, RemoteFragmentExec, TimeMergeExec};
 use hypertide_meta::catalog::Catalog;
 use hypertide_planner::rules::RowEstimator;
 use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
@@ -46,6 +46,8 @@ pub(super) struct PlanReader<'a> {
     /// Texts of the columns that projections and recursions have named so far, for the scans of their rows.
     computed: BTreeMap<String, SqlText>,
     estimator: Option<RowEstimator>,
+    /// The figures of data nodes, also of those below an exchange.
+    shown: ShownFigures,
 }
 
 impl<'a> PlanReader<'a> {
@@ -65,6 +67,7 @@ impl<'a> PlanReader<'a> {
             scans: BTreeMap::new(),
             computed: BTreeMap::new(),
             estimator,
+            shown,
         }
         .read(plan, shown)
     }
@@ -95,7 +98,7 @@ impl<'a> PlanReader<'a> {
             // This copy of the fragment never runs.
             let (fragment, columns) = self.read(remote.inner(), ShownFigures::None);
             let mut node = PlanNode::new("Data Node Scan");
-            let nodes = DataNodeWork::list(remote, shown);
+            let nodes = DataNodeWork::list(remote, self.shown);
             node.chunks = Some(ChunkReads { excluded: remote.excluded(), nodes });
             node.inputs.push(fragment);
             return (with_figures(node, plan, shown), columns);
@@ -159,6 +162,8 @@ impl<'a> PlanReader<'a> {
         } else if let Some(filter) = plan.downcast_ref::<FilterExec>() {
             let node = node.with_text("Filter", Some(input.print(filter.predicate())));
             (node, project(columns.to_vec(), filter.projection().as_deref()))
+        } else if let Some(exchange) = plan.downcast_ref::<ExchangeExec>() {
+            (node.with_list("Hash Key", &input.print_all(exchange.keys.iter())), columns.to_vec())
         } else if let Some(order) = order {
             (node.with_list("Sort Key", &input.print_order(order)), columns.to_vec())
         } else if let Some(limit) = plan.downcast_ref::<GlobalLimitExec>() {

@@ -64,7 +64,7 @@ impl Rewrite<'_> {
     }
 
     /// Returns the positions after a token that lie in the same parentheses.
-    fn siblings_after(&self, at: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn siblings_after(&self, at: usize) -> impl Iterator<Item = usize> {
         let next = |at: &usize| {
             Some(if self.is(*at, 0, &Token::LParen) { self.closing(*at) } else { *at } + 1)
         };
