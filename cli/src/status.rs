@@ -168,10 +168,15 @@ fn describe_replication(status: &StatusReply) -> Option<String> {
 
 /// Formats the learners, the nodes of each zone, and the chunks that are not spread over the zones yet.
 fn describe_zones(status: &StatusReply) -> Vec<String> {
+    let has_zones = status.nodes.iter().any(|node| node.zone.is_some());
     let mut groups = BTreeMap::<String, Vec<&str>>::new();
     for node in in_order(status) {
-        let learners = (node.membership == "learner").then(|| "learners".to_owned());
-        if let Some(group) = node.zone.as_ref().map(|zone| format!("zone {zone}")).or(learners) {
+        let other = match (node.role.as_str(), node.membership.as_str()) {
+            ("data", _) if has_zones => Some("without a zone".to_owned()),
+            (_, "learner") => Some("learners".to_owned()),
+            _ => None,
+        };
+        if let Some(group) = node.zone.as_ref().map(|zone| format!("zone {zone}")).or(other) {
             groups.entry(group).or_default().push(&node.name);
         }
     }

@@ -40,7 +40,7 @@ const BUGS: [Bug; 19] = [
     bug("bug_ignore_joining", ("insert", "move"), &["C1", "C5"]),
     bug("bug_accept_stale_acks", ("insert", "move"), &["C1", "C5"]),
     bug("bug_truncate_on_checksum_error", ("insert", "flip,zero"), &["C1"]),
-    bug("bug_exchange_skips_source", ("exchange", "pair,reset"), &["C9"]),
+    bug("bug_exchange_splits_keys", ("exchange", "none"), &["C9"]),
     bug("bug_forget_erases", ("caggs", "none"), &["C26"]),
     bug("bug_group_ignores_overlap", ("upserts", "none"), &["C12"]),
     // Only segments have indexes, and a data node flushes after a minute.

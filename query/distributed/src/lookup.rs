@@ -111,7 +111,7 @@ impl LookupShape {
         let database = statement.snapshot.image.catalog.database_id();
         statement.statistics.count_in_table(database, self.table, |table| table.scans += 1);
         if let Some(metrics) = &metrics {
-            count_reads(&statement.statistics, database, self.table, metrics);
+            count_reads(&statement.statistics, database, Some(self.table), metrics);
         }
         let data = FlightData::new().with_data_header(header).with_data_body(body);
         let rows = flight_data_to_arrow_batch(&data, Arc::clone(&self.schema), &HashMap::new());

@@ -93,7 +93,7 @@ pub(super) async fn send(
         let data = message.map_err(|status| FlightError::Tonic(Box::new(status))).map(|message| {
             report.bytes += (message.header.len() + message.body.len()) as u64;
             report.elapsed_us = started.elapsed().as_micros() as u64;
-            if let Some((metrics, table)) = message.metrics.as_ref().zip(table) {
+            if let Some(metrics) = &message.metrics {
                 count_reads(&statistics, database, table, metrics);
             }
             report.node = message.metrics.or(report.node.take());
@@ -110,18 +110,20 @@ pub(super) async fn send(
     Ok(rows.map(|batch| batch.map_err(flight_error)).boxed())
 }
 
-/// Adds the work of a data node to the statistics of a table.
+/// Adds the work of a data node to the statistics. The reader of an exchange has no table.
 pub(super) fn count_reads(
     statistics: &NodeStatistics,
     database: DatabaseId,
-    table: TableId,
+    table: Option<TableId>,
     metrics: &FragmentMetrics,
 ) {
-    statistics.count_in_table(database, table, |table| {
-        table.rows_read += metrics.rows;
-        table.blocks_read += metrics.extents_read;
-        table.blocks_cached += metrics.extents_cached;
-    });
+    if let Some(table) = table {
+        statistics.count_in_table(database, table, |table| {
+            table.rows_read += metrics.rows;
+            table.blocks_read += metrics.extents_read;
+            table.blocks_cached += metrics.extents_cached;
+        });
+    }
     if metrics.temp_files > 0 {
         statistics.count_temp_files(database, metrics.temp_files, metrics.temp_bytes);
     }

@@ -95,10 +95,6 @@ async fn take_share(address: ShareAddress, store: Arc<ShareStore>) -> Result<Row
     let ShareAddress { rpc, ticket, share } = address;
     let answer =
         store.channels.fragments(&rpc)?.take_share(TakeShareRequest { ticket, share }).await;
-    #[cfg(feature = "bug_exchange_skips_source")]
-    if answer.is_err() && hypertide_proto::planted::shown("bug_exchange_skips_source") {
-        return Ok(stream::empty().boxed());
-    }
     let data = whole_answer(answer?.into_inner(), None)
         .map_ok(|own| FlightData::new().with_data_header(own.header).with_data_body(own.body));
     Ok(FlightRecordBatchStream::new_from_flight_data(data.map_err(FlightError::from))

@@ -212,6 +212,10 @@ impl ShareWriterExec {
             let share = ((hash >> u32::BITS) * *shares as u64) >> u32::BITS;
             positions.get_mut(share as usize).expect("it is a fraction of their number").push(row);
         }
+        #[cfg(feature = "bug_exchange_splits_keys")]
+        if hypertide_proto::planted::shown("bug_exchange_splits_keys") {
+            positions.rotate_left(self.layout.node.0 as usize % shares);
+        }
         let rows = rows.project(kept)?;
         positions
             .into_iter()
