@@ -1,7 +1,7 @@
 //! Recognizes the queries that a table's first or last time slices can answer, so that they need not list all chunks.
 //!
-//! These are `LIMIT n` without an order or by time, `min(time)` and `max(time)`, with any conditions. If the slices have too few rows, the query runs
-//! again with more of them.
+//! These are `LIMIT n` without an order or by time, `min(time)` and `max(time)`, with any conditions. If the slices have too few
+//! rows, the query runs again with more of them.
 
 use datafusion::{
     common::tree_node::TreeNodeRecursion,
@@ -51,7 +51,8 @@ fn find_order(plan: &LogicalPlan, only_renames: bool) -> Option<FirstChunks> {
             }
             let LogicalPlan::Sort(sort) = input else {
                 let rows_of = if let LogicalPlan::Filter(own) = input { &own.input } else { input };
-                return matches!(rows_of, LogicalPlan::TableScan(scan) if StoredTable::of_scan(scan).is_some()).then(|| first(false, rows, false));
+                let LogicalPlan::TableScan(scan) = rows_of else { return None };
+                return StoredTable::of_scan(scan).map(|_| first(false, rows, false));
             };
             let key = sort.expr.first()?;
             is_time(&key.expr, &sort.input)?.then(|| first(!key.asc, rows, false))

@@ -231,8 +231,11 @@ impl Cluster {
             if_not_exists: false,
         };
         let cut = Command::CreateHypertable { table: TABLE, spec, if_not_exists: false };
-        let versions = (1..=ClusterVersion::CURRENT.0).map(ClusterVersion);
-        for command in versions.map(|to| Command::RaiseVersion { to }).chain([create, cut]) {
+        let raise = |to| Command::RaiseVersion { to: ClusterVersion(to) };
+        // The expected totals hold for one bucket on each node, in a ring, as tables had before this version.
+        let later = ClusterVersion::MANY_NODES.0;
+        let upgrade = (later..=ClusterVersion::CURRENT.0).map(raise);
+        for command in (1..later).map(raise).chain([create, cut]).chain(upgrade) {
             self.propose_certainly(0, &command).expect("a new cluster").expect("a new table");
         }
     }
