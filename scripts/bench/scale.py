@@ -127,7 +127,7 @@ def measure_overload() -> None:
 
 
 def draw_chart(gains: dict[str, list[float]], path: Path) -> None:
-    from matplotlib.figure import Figure
+    from matplotlib.figure import Figure  # type: ignore[import-not-found]
     figure = Figure(figsize=(7, 4), layout="constrained")
     axes = figure.subplots()
     axes.plot([1, 16], [1, 16], ":", color="gray", label="ideal")
