@@ -1,7 +1,6 @@
 //! `hypertide rebalance`: controls the rebalancing of chunks between data nodes.
 //!
-//! Rebalancing runs automatically and is on by default. Repairs and drains run even if it is off, but have the same
-//! rate limit.
+//! Rebalancing runs automatically and is on by default. Repairs and drains run even if it is off.
 
 use clap::Subcommand;
 use hypertide_client::{
@@ -23,9 +22,12 @@ pub(crate) enum Verb {
     /// Turn rebalancing on: the cluster moves chunks from the fullest data nodes to the emptiest.
     #[command(visible_alias = "resume")]
     Start {
-        /// Rate limit for each copy of a chunk in bytes per second; it also applies to repairs.
+        /// Rate limit for each copy of a chunk in bytes per second; without --repair-rate it also applies to repairs.
         #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(65_536..))]
         rate: Option<u64>,
+        /// Rate limit for each copy that replaces a missing replica, in bytes per second.
+        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(65_536..))]
+        repair_rate: Option<u64>,
         #[command(flatten)]
         remote: Remote,
     },
@@ -48,9 +50,14 @@ pub(crate) enum Verb {
 /// Runs the verb.
 pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
-        Verb::Start { rate, remote } => {
+        Verb::Start { rate, repair_rate, remote } => {
             let rate = rate.map(|rate| format!(", bytes_per_second => {rate}"));
-            set(&remote, &format!("enabled => true{}", rate.unwrap_or_default())).await?;
+            let repair = repair_rate.map(|rate| format!(", repair_bytes_per_second => {rate}"));
+            set(
+                &remote,
+                &format!("enabled => true{}", String::from_iter(rate.into_iter().chain(repair))),
+            )
+            .await?;
             say!("rebalancing is on");
         }
         Verb::Stop { remote } => {

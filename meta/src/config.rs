@@ -36,7 +36,7 @@ pub struct Config {
 pub struct Tuning {
     /// Interval between the leader's heartbeats. Election timeouts are derived from it.
     pub heartbeat_ms: u64,
-    /// Number of log entries between two raft snapshots.
+    /// Least number of log entries between two raft snapshots.
     pub snapshot_entries: u64,
     /// Number of log entries kept after a raft snapshot.
     pub kept_entries: u64,

@@ -18,9 +18,10 @@ use crate::{
     leader::Leader,
     members::ask_other_voters,
     node::{Image, MARK_TIMEOUT, MetaNode},
+    raft::snapshot_policy::entries_between_passes,
 };
 
-/// Distance between two comparison points in log entries, and in log time.
+/// Least distance between two comparison points in log entries, and their distance in log time.
 const POINT_ENTRIES: u64 = 20_000;
 const POINT_MS: u64 = 10 * 60 * 1000;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -64,7 +65,8 @@ impl ComparisonPoints {
         let changes_rules = |command| {
             matches!(command, &Command::RegisterAccess { .. } | &Command::RaiseVersion { .. })
         };
-        let is_point = index.is_multiple_of(POINT_ENTRIES)
+        let is_point = index
+            .is_multiple_of(entries_between_passes(POINT_ENTRIES, catalog.chunks.len()))
             || time_before_ms / POINT_MS != catalog.time_ms() / POINT_MS
             || commands.iter().any(changes_rules);
         if is_point && catalog.cluster_version() >= ClusterVersion::COMPARED_CATALOGS {

@@ -73,6 +73,7 @@ struct Heard {
     pid: u32,
     program_version: ClusterVersion,
     zone: Option<String>,
+    workers: usize,
     chunks: ReportedChunks,
     /// Time of the last search for chunks that the node should not have.
     searched: Option<Instant>,
@@ -130,6 +131,7 @@ impl Fleet {
             steady: at,
             pid: 0,
             zone: None,
+            workers: 0,
             program_version: ClusterVersion::UNVERSIONED,
             chunks: ReportedChunks::new(),
             searched: None,
@@ -152,6 +154,7 @@ impl Fleet {
         }
         (heard.at, heard.pid) = (at, heartbeat.pid);
         heard.program_version = ClusterVersion(heartbeat.program_version);
+        heard.workers = heartbeat.workers as usize;
         heard.zone.clone_from(&heartbeat.zone);
         heard.disk = DiskReport {
             free_bytes: heartbeat.free_bytes,
@@ -314,7 +317,15 @@ impl Fleet {
     pub(crate) fn seen(&self) -> BTreeMap<NodeId, SeenNode> {
         let seen = |heard: &Heard| {
             let damaged = heard.damaged.iter().copied().chain(heard.unlisted.missing()).collect();
-            (heard.rid.node, SeenNode { rid: heard.rid, chunks: heard.chunks.clone(), damaged })
+            (
+                heard.rid.node,
+                SeenNode {
+                    rid: heard.rid,
+                    chunks: heard.chunks.clone(),
+                    damaged,
+                    workers: heard.workers,
+                },
+            )
         };
         self.lock().values().map(seen).collect()
     }

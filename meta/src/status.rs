@@ -217,6 +217,5 @@ fn data_nodes(node: &MetaNode, image: &Image) -> Vec<NodeStatus> {
 }
 
 fn placed(image: &Image, rid: Rid) -> u64 {
-    let chunks = image.catalog.all_tables().flat_map(|table| image.catalog.chunks_of(table.id));
-    chunks.filter(|chunk| chunk.in_sync.contains(&rid)).count() as u64
+    image.catalog.all_tables().map(|table| image.catalog.replicas(table.id, rid.node)).sum()
 }

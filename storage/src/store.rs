@@ -44,6 +44,7 @@ use crate::{
 
 pub(crate) mod admit;
 mod aside;
+mod audit;
 pub(crate) mod block_reader;
 pub(crate) mod cache;
 pub(crate) mod check;
@@ -152,7 +153,7 @@ pub(crate) struct Inner {
     memory: Arc<Memory>,
     spills: spill::SpillFiles,
     pub(crate) poison: Arc<Poison>,
-    /// Held while a thread writes to chunk files: one writer at a time.
+    /// Held while a thread writes to chunk files: one writer at a time, whose helpers may flush a chunk each.
     pub(crate) writing: Mutex<()>,
     pub(crate) rewriting: compact::Rewriting,
     opened: Instant,
@@ -204,13 +205,19 @@ impl ChunkStore {
         if store.inner.config.background {
             store.start("flush", flush::run_background)?;
             store.start("spill", spill::run_background)?;
-            store.start("rewrite", rewrites::run_background)?;
+            for worker in 0..store.workers() as u64 {
+                store.start("rewrite", move |inner| rewrites::run_background(inner, worker))?;
+            }
             store.start("scrub", scrub::run_background)?;
         }
         Ok((store, decisions))
     }
 
-    fn start(&self, name: &str, run: fn(&Inner)) -> Result<(), Error> {
+    pub(crate) fn workers(&self) -> usize {
+        self.inner.config.workers
+    }
+
+    fn start(&self, name: &str, run: impl FnOnce(&Inner) + Send + 'static) -> Result<(), Error> {
         let inner = Arc::clone(&self.inner);
         let thread = std::thread::Builder::new().name(name.into());
         let thread = thread.spawn(move || run(&inner)).map_err(|error| {

@@ -4,7 +4,7 @@ use hypertide_proto::{
     decision::Fate,
     ids::{ChunkId, Csn, NodeId, TableId, TxnId, WriteId},
 };
-use imbl::{OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet, ordset::DiffItem};
 
 use super::{
     AclObject, Catalog, CatalogScope, Chunk, Decided, KeyClasses, Relation, Role, RoleId, RowKey,
@@ -17,6 +17,37 @@ pub(crate) type Corner = (TableId, i64, i64, ChunkId);
 /// Scope, schema and name of a relation.
 pub(crate) type RelationName = (CatalogScope, String, String);
 
+/// Sums over the chunks of a table. They differ after each change of its rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WrittenState {
+    /// Number of rows that were ever written to the chunks.
+    pub rows: u64,
+    last_commits: u64,
+}
+
+impl WrittenState {
+    pub(crate) fn add(&mut self, chunk: &Chunk) {
+        self.rows = self.rows.wrapping_add(chunk.rows);
+        self.last_commits = self.last_commits.wrapping_add(chunk.last_csn.0);
+    }
+
+    pub(crate) fn subtract(&mut self, chunk: &Chunk) {
+        self.rows = self.rows.wrapping_sub(chunk.rows);
+        self.last_commits = self.last_commits.wrapping_sub(chunk.last_csn.0);
+    }
+}
+
+/// The chunks that a table had in some catalog. It shares its memory with later catalogs.
+#[derive(Clone, Debug, Default)]
+pub struct ChunkIdSet(pub(super) OrdSet<ChunkId>);
+
+impl ChunkIdSet {
+    /// Returns the chunks that only one of two sets has. Skips the parts that they share.
+    pub fn differences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = ChunkId> + 'a {
+        self.0.diff(&other.0).map(|(DiffItem::Add(id) | DiffItem::Remove(id))| *id)
+    }
+}
+
 /// The derived lookup tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
@@ -26,6 +57,8 @@ pub(crate) struct Index {
     pub(crate) caggs: OrdSet<(TableId, TableId)>,
     /// Chunks by table.
     pub(crate) table_chunks: OrdMap<TableId, OrdSet<ChunkId>>,
+    /// Has the keys of `table_chunks`.
+    pub(crate) written: OrdMap<TableId, WrittenState>,
     /// Chunks by the lower corner of their boxes.
     pub(crate) corners: OrdSet<Corner>,
     /// Number of replicas of a table's chunks on each node.
@@ -81,6 +114,7 @@ impl Index {
 
     fn add_chunk(&mut self, chunk: &Chunk) {
         self.table_chunks.entry(chunk.table).or_default().insert(chunk.id);
+        self.written.entry(chunk.table).or_default().add(chunk);
         self.corners.insert(chunk.corner());
         for node in chunk.nodes() {
             *self.replicas.entry((chunk.table, node)).or_insert(0) += 1;
@@ -90,8 +124,10 @@ impl Index {
     fn remove_chunk(&mut self, chunk: &Chunk) {
         if let Some(ids) = self.table_chunks.get_mut(&chunk.table) {
             ids.remove(&chunk.id);
+            self.written.entry(chunk.table).or_default().subtract(chunk);
             if ids.is_empty() {
                 self.table_chunks.remove(&chunk.table);
+                self.written.remove(&chunk.table);
             }
         }
         self.corners.remove(&chunk.corner());

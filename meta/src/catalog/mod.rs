@@ -57,6 +57,7 @@ pub(crate) use clock::LeaderTime;
 pub use command::{
     Command, CommitPart, CommitRecord, HypertableSpec, MemberWrite, Outcome, ValueEffect,
 };
+pub use index::{ChunkIdSet, WrittenState};
 pub use kept::ChunkOrigin;
 pub use locks::{
     LockChange, LockClaim, LockEntry, LockId, LockKey, LockMode, LockOwner, LockQueue, LockReport,
@@ -220,10 +221,16 @@ impl Catalog {
         self.index.table_chunks.get(&table).map_or(0, OrdSet::len)
     }
 
-    /// Returns the greatest id among a table's chunks.
+    /// Returns the ids of a table's chunks.
     #[must_use]
-    pub fn last_chunk_id(&self, table: TableId) -> Option<ChunkId> {
-        self.index.table_chunks.get(&table)?.get_max().copied()
+    pub fn chunk_ids(&self, table: TableId) -> ChunkIdSet {
+        ChunkIdSet(self.index.table_chunks.get(&table).cloned().unwrap_or_default())
+    }
+
+    /// Returns the sums over a table's chunks, without a visit to them.
+    #[must_use]
+    pub fn written(&self, table: TableId) -> WrittenState {
+        self.index.written.get(&table).copied().unwrap_or_default()
     }
 
     /// Returns the data node with this id.

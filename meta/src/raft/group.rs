@@ -30,6 +30,7 @@ use super::{
     log_store::LogStore,
     network::Peers,
     quorum_read::{LogEnd, PairRead, QuorumRead},
+    snapshot_policy,
     state_machine::StateMachine,
     types::{LogId, Proposal, TypeConfig},
 };
@@ -150,6 +151,7 @@ impl Group {
         let last_at_start = log.get_log_state().await.map_err(|error| storage(&error))?.last_log_id;
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
+        tokio::spawn(snapshot_policy::keep_taking(raft.clone(), peers.images.clone(), tuning));
         Ok(Self {
             id,
             formed,
@@ -454,7 +456,7 @@ fn raft_config(cluster: ClusterId, tuning: &Tuning) -> Result<Config, Box<openra
         election_timeout_min: tuning.heartbeat_ms * 3,
         election_timeout_max: tuning.heartbeat_ms * 9 / 2,
         max_payload_entries: 64,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(tuning.snapshot_entries),
+        snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: tuning.kept_entries,
         replication_lag_threshold: tuning.snapshot_entries + tuning.snapshot_entries / 4,
         install_snapshot_timeout: 60_000,

@@ -28,6 +28,7 @@ mod network;
 mod quorum_read;
 mod server;
 mod snapshot;
+pub(crate) mod snapshot_policy;
 mod state_machine;
 mod survivor;
 mod types;

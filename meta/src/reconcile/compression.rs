@@ -11,8 +11,6 @@ use hypertide_proto::ids::{NodeId, Rid};
 use super::plan::{Action, Scene, SeenChunk, SeenCompression};
 use crate::catalog::{Asked, Chunk};
 
-/// Number of replicas that a node rewrites at the same time.
-const REWRITES_PER_NODE: usize = 1;
 /// Time during which only the requesting statement compresses, in milliseconds of log time.
 pub(super) const ALONE_MS: u64 = 10_000;
 
@@ -35,7 +33,8 @@ pub(super) fn actions<'c>(
         for (rid, seen) in &replicas {
             let busy = load.entry(rid.node).or_default();
             let known = scene.compressing.contains_key(&(chunk.id, rid.node));
-            if needs_rewrite(asked, *seen) && !known && *busy < REWRITES_PER_NODE {
+            let workers = scene.seen.get(&rid.node).map_or(1, |node| node.workers.max(1));
+            if needs_rewrite(asked, *seen) && !known && *busy < workers {
                 *busy += 1;
                 actions.push(Action::Compress { chunk: chunk.id, rid: *rid });
             }

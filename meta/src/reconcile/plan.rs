@@ -60,6 +60,8 @@ pub struct SeenNode {
     pub chunks: OrdMap<ChunkId, SeenChunk>,
     /// Chunks with corrupt data, and chunks that the node should hold but has deleted.
     pub damaged: BTreeSet<ChunkId>,
+    /// Number of chunks that it can rewrite at once; 0 stands for 1.
+    pub workers: usize,
 }
 
 /// A replica as its node reported it.

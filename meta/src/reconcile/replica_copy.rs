@@ -73,6 +73,16 @@ pub(super) async fn copy_replica(
     }
 }
 
+impl Reason {
+    /// Returns the rate limit of a copy in bytes per second.
+    pub(super) fn rate(self, catalog: &Catalog) -> u64 {
+        match self {
+            Self::Return | Self::Repair => catalog.rebalancing().repair_rate(),
+            Self::Order | Self::Drain | Self::Rebalance => catalog.rebalancing().bytes_per_second,
+        }
+    }
+}
+
 struct Copy<'a> {
     node: &'a Arc<MetaNode>,
     target: Rid,
@@ -111,7 +121,7 @@ impl Copy<'_> {
 
     /// Copies what the source has, for as long as that makes progress.
     async fn copy_bulk(&self, chunk: &Chunk) -> Result<CatchUpReply, RpcError> {
-        let rate = self.node.image().catalog.rebalancing().bytes_per_second;
+        let rate = self.reason.rate(&self.node.image().catalog);
         let call = self.catch_up(chunk, None, rate);
         let check = |catalog: &Catalog| self.check_bulk(catalog, chunk.id, rate);
         watch_call(self.node, chunk.id, &[self.target, self.source], call, check).await
@@ -125,7 +135,7 @@ impl Copy<'_> {
         let fleet = self.node.fleet();
         let Some(copied) = fleet.copied_bytes(self.target, chunk) else { return Ok(()) };
         self.node.jobs().note_call_bytes((chunk, self.target.node), copied);
-        let new_rate = catalog.rebalancing().bytes_per_second;
+        let new_rate = self.reason.rate(catalog);
         let ends_sooner = |bytes: u64| {
             u128::from(bytes) * u128::from(rate)
                 < u128::from(bytes.saturating_sub(copied)) * u128::from(new_rate)

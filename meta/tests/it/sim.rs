@@ -26,9 +26,9 @@ mod loss;
 mod ordered;
 mod writes;
 
-use cluster::{Bug, Cluster, RUINED_EVERY};
+use cluster::{Bug, Cluster, FIRST_DEFAULT_SEED, RUINED_EVERY};
 
-/// Number of seeds in each of the four tests, which run in parallel.
+/// Number of seeds in each of the tests, which run in parallel.
 const SEEDS: u64 = 50;
 /// The same with `HYPERTIDE_LONG_TESTS`, which `scripts/check.sh --long` sets.
 const SEEDS_LONG: u64 = 250;
@@ -62,7 +62,12 @@ fn run_seeds(first: u64) {
     );
     assert!(totals.retried > 0 && totals.duplicates > 0, "{totals:?}");
     assert!(totals.resets > 0 && totals.kept > 0, "{totals:?}");
-    assert!(totals.damaged * 20 < totals.resets, "losing a disk rarely loses a chunk: {totals:?}");
+    // In a ring, a node has two partners. With the default placement, any two of the four nodes share a chunk.
+    let resets_per_loss = if first < FIRST_DEFAULT_SEED { 20 } else { 20 * 2 / 3 };
+    assert!(
+        totals.damaged * resets_per_loss < totals.resets,
+        "losing a disk rarely loses a chunk: {totals:?}"
+    );
     assert!(totals.accepted > 0 && totals.lost > 0, "{totals:?}");
     assert!(totals.forgotten > 0, "{totals:?}");
     eprintln!("{seeds} seeds from {first}: {totals:?}");
@@ -86,6 +91,11 @@ fn seeds_of_the_third_part() {
 #[test]
 fn seeds_of_the_fourth_part() {
     run_seeds(3_000_000);
+}
+
+#[test]
+fn seeds_with_the_default_placement() {
+    run_seeds(FIRST_DEFAULT_SEED);
 }
 
 #[test]

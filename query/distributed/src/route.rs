@@ -4,6 +4,7 @@
 //! - All chunks of a bucket are read from one node if one holds them all. Groups that include the hash column then
 //!   lie on one node each.
 //! - The choice depends on the chunks alone and spreads them evenly, so equal statements read from the same nodes.
+//! - An ordinary table has one chunk, so its reads are spread by session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -52,6 +53,13 @@ impl ScanChunk {
         let replicas = chunk.in_sync.iter().map(|rid| rid.node).collect();
         let (rows, last) = (chunk.rows, chunk.last_csn);
         Self { id: chunk.id, time, bucket, replicas, rows, last }
+    }
+
+    /// Chooses the replica for the session with this pid. Consecutive sessions take turns.
+    pub fn read_by_session(&self, pid: i32, except: &BTreeSet<NodeId>) -> Option<Fragment> {
+        let nodes = common_replicas(&[self], except);
+        let turn = (pid.unsigned_abs() as usize).checked_rem(nodes.len())?;
+        Some(Fragment { node: nodes.into_iter().nth(turn)?, chunks: vec![self.clone()] })
     }
 }
 
@@ -211,6 +219,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn sessions_take_turns_on_the_allowed_replicas() {
+        let nodes = |except: &[u64]| {
+            let except = except.iter().copied().map(NodeId).collect();
+            [3, 4, 5].map(|pid| {
+                chunk(1, None, &[7, 2, 4]).read_by_session(pid, &except).map(|own| own.node.0)
+            })
+        };
+        assert_eq!(nodes(&[]), [2, 4, 7].map(Some));
+        assert_eq!(nodes(&[4]), [7, 2, 7].map(Some));
+        assert_eq!(nodes(&[2, 4, 7]), [None; 3]);
+    }
 
     fn chunk(id: u64, bucket: Option<(i64, i64)>, replicas: &[u64]) -> ScanChunk {
         ScanChunk {

@@ -109,8 +109,7 @@ impl TableUses {
     ) {
         let mut uses = self.lock();
         let Some(first) = uses.snapshots.get_mut(&table) else { return };
-        let written =
-            |catalog: &Catalog| catalog.chunks_of(table).map(|chunk| chunk.rows).sum::<u64>();
+        let written = |catalog: &Catalog| catalog.written(table).rows;
         let mut chunks = before.chunks_of(table).chain(after.chunks_of(table));
         if chunks.all(|chunk| chunk.last_csn <= *first || chunk.last_csn == commit)
             && written(after) == written(before) + rows

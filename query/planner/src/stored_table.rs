@@ -207,6 +207,12 @@ impl StoredTable {
         let mut avoided = &statement.suspects.now() | failed;
         let silent = catalog.data_nodes().filter(|node| !node.serves());
         avoided.extend(silent.map(|node| node.id()));
+        if let (None, [chunk], Some(backend)) =
+            (self.table.hypertable(), chunks, &statement.backend)
+            && let Some(fragment) = chunk.read_by_session(backend.pid, &avoided)
+        {
+            return Ok(vec![fragment]);
+        }
         let fragments = route(chunks, &avoided).or_else(|_| route(chunks, failed));
         fragments.or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
             let chunk = catalog.chunk(error.0);

@@ -29,7 +29,6 @@ use hypertide_proto::ids::TableId;
 use hypertide_runtime::statistics::{
     NodeStatistics,
     column_samples::estimate_distinct,
-    row_counts::WrittenState,
     table_profiles::{ProfileNeed, TableProfile},
 };
 use hypertide_storage::{SampleShares, batch::bytes_of};
@@ -85,7 +84,7 @@ pub(crate) async fn refresh_profiles(
     let catalog = &statement.catalog.image().catalog;
     let profiles = &statement.statistics.profiles;
     let sizes: BTreeMap<_, _> =
-        scans.into_iter().map(|id| (id, profiles.written_rows(catalog, id))).collect();
+        scans.into_iter().map(|id| (id, catalog.written(id).rows)).collect();
     if sizes.values().all(|rows| *rows < rows_min) {
         return Ok(());
     }
@@ -136,7 +135,7 @@ pub async fn sample_table(
     let stored = StoredTable::new(table);
     let rows = stored.rows_among(&[], ctx.statement(), &|id| chunks.contains_key(&id))?;
     let live = count_rows(stored, rows.clone(), ctx).await? as f64;
-    let written = WrittenState::of(catalog, table.id);
+    let written = catalog.written(table.id);
     let live_rows = live * written.rows as f64 / chunks.values().sum::<u64>().max(1) as f64;
     let read = live.clamp(1.0, READ_ROWS_MAX);
     let shares = SampleShares { blocks: read / live.max(1.0), rows: (SAMPLE_ROWS / read).min(1.0) };

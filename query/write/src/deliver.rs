@@ -180,7 +180,7 @@ pub(crate) async fn decide(context: Arc<WriteContext>, disks: BTreeSet<Rid>, dec
 /// Sends the outcome of a transaction that reserves nothing in the background: at once, or with the next prepares.
 pub(crate) fn decide_soon(context: Arc<WriteContext>, disks: BTreeSet<Rid>, decision: Decision) {
     let now = Instant::now();
-    let may_wait = context.outbox.count_commit(now)
+    let may_wait = context.outbox.count_commit(disks.len(), now)
         && context.staged.is_none()
         && context.catalog.image().catalog.cluster_version() >= ClusterVersion::SMALL_WRITES;
     if !may_wait {

@@ -7,7 +7,7 @@
 //! new slices and buckets, and new chunks are fitted between them. Where such edges exist ([`Edges`]), they also
 //! separate groups.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, PrimitiveArray, RecordBatch},
@@ -16,7 +16,7 @@ use arrow::{
         Int64Type, TimestampMicrosecondType, UInt16Type,
     },
 };
-use hypertide_meta::catalog::{Chunk, Rule, Table, TableKind};
+use hypertide_meta::catalog::{Chunk, Dimension, Rule, Table, TableKind};
 use hypertide_proto::{
     partition::{HashKey, bucket, hash},
     time::{DAY_MICROS, TimeRange},
@@ -67,20 +67,19 @@ impl Group {
 pub struct Edges(Vec<Vec<i64>>);
 
 impl Edges {
-    /// Collects the irregular edges of a table's chunks.
-    pub fn of<'a>(table: &Table, chunks: impl Iterator<Item = &'a Chunk>) -> Self {
-        let Some(hypertable) = table.hypertable() else { return Self::default() };
-        let mut edges = vec![BTreeSet::new(); hypertable.dimensions.len()];
-        for chunk in chunks {
-            let sides = hypertable.dimensions.iter().zip(&chunk.slices).zip(&mut edges);
-            for ((dimension, slice), edges) in sides {
-                let ends = [slice.start(), slice.end()].into_iter();
-                edges.extend(ends.filter(|at| {
-                    !matches!(*at, i64::MIN | i64::MAX) && dimension.slice(*at).start() != *at
-                }));
+    /// Adds the irregular edges of a chunk.
+    pub(crate) fn add(&mut self, dimensions: &[Dimension], chunk: &Chunk) {
+        self.0.resize(dimensions.len(), Vec::new());
+        for ((dimension, slice), edges) in dimensions.iter().zip(&chunk.slices).zip(&mut self.0) {
+            for at in [slice.start(), slice.end()] {
+                if !matches!(at, i64::MIN | i64::MAX)
+                    && dimension.slice(at).start() != at
+                    && let Err(position) = edges.binary_search(&at)
+                {
+                    edges.insert(position, at);
+                }
             }
         }
-        Self(edges.into_iter().map(|edges| edges.into_iter().collect()).collect())
     }
 
     /// Returns the position of each point between the edges of a dimension; `None` if it has none.

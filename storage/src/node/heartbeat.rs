@@ -116,6 +116,7 @@ fn common(
         copied_bytes: node.transfers.received().clone(),
         revocations_version: 0,
         zone: node.zone.clone(),
+        workers: node.store.workers() as u32,
         program_version: ClusterVersion::CURRENT.0,
     }
 }

@@ -30,6 +30,10 @@ pub struct StoreConfig {
     pub deletes_bytes: usize,
     /// Number of further threads for each flush, merge and compression.
     pub encoding_helpers: usize,
+    /// Number of chunks that are flushed at once. The same number can be merged, and compressed for policies.
+    pub workers: usize,
+    /// Size of the files that a start after a disk failure verifies before it serves, in bytes.
+    pub audit_bytes: u64,
     /// Maximum number of idle chunk files that stay open.
     pub open_files_max: usize,
     /// Rate at which the scrub reads files, in bytes per second; 0 disables the scrub.
@@ -56,8 +60,9 @@ impl StoreConfig {
             cache_bytes: 64 << 20,
             directory_bytes: 64 << 20,
             deletes_bytes: 128 << 20,
-            encoding_helpers: std::thread::available_parallelism()
-                .map_or(0, |cores| cores.get() / 4),
+            encoding_helpers: (count_cores() / 4).min(3),
+            workers: 1,
+            audit_bytes: 1 << 30,
             open_files_max: 128,
             scrub_bytes_per_second: 32 << 20,
             version_age: Duration::from_secs(60),
@@ -65,16 +70,21 @@ impl StoreConfig {
         }
     }
 
-    /// Sets the memory for rows. Above 1 GiB, the caches grow in proportion.
+    /// Sets the memory for rows. Above 1 GiB, the caches grow in proportion. A worker takes 512 MiB of it, and four cores.
     #[must_use]
     pub fn with_memory(self, memory_bytes: usize) -> Self {
         let scaled = |bytes: usize| bytes.max((bytes >> 10).saturating_mul(memory_bytes >> 20));
         Self {
             memory_bytes,
+            workers: (count_cores() / 4).min(memory_bytes >> 29).max(1),
             cache_bytes: scaled(self.cache_bytes),
             directory_bytes: scaled(self.directory_bytes),
             deletes_bytes: scaled(self.deletes_bytes),
             ..self
         }
     }
+}
+
+fn count_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }

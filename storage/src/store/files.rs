@@ -1,7 +1,7 @@
 //! The chunk files of a store, with limits on open files and on the memory for their headers and deletes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -52,6 +52,8 @@ pub(crate) struct Files {
     dir: PathBuf,
     limits: FileLimits,
     slots: Mutex<BTreeMap<ChunkId, Slot>>,
+    /// Files that were not verified since a disk failure.
+    suspects: Mutex<BTreeSet<ChunkId>>,
 }
 
 impl Files {
@@ -80,7 +82,19 @@ impl Files {
                 disk.remove(&path).map_err(failed)?;
             }
         }
-        Ok(Self { disk, dir, limits, slots: Mutex::default() })
+        Ok(Self { disk, dir, limits, slots: Mutex::default(), suspects: Mutex::default() })
+    }
+
+    /// Lets the first use of each file verify it, as the medium has it.
+    pub(super) fn suspect_all(&self, node: &NodeFile) {
+        for chunk in node.manifests().into_keys() {
+            self.forget_cached(chunk);
+            self.suspects().insert(chunk);
+        }
+    }
+
+    pub(super) fn suspects(&self) -> MutexGuard<'_, BTreeSet<ChunkId>> {
+        lock(&self.suspects)
     }
 
     fn path(&self, chunk: ChunkId) -> PathBuf {
@@ -149,6 +163,10 @@ impl Files {
         *slot = None;
         let known = Known { chunk, manifest, limits: self.limits.clone() };
         let file = Arc::new(ChunkFile::open(&self.disk, &self.path(chunk), known)?);
+        if self.suspects().contains(&chunk) {
+            file.verify()?;
+            self.suspects().remove(&chunk);
+        }
         if file.manifest() != manifest {
             self.save_found(node, &[(chunk, Some(file.manifest()))])?;
         }

@@ -37,7 +37,7 @@ const TICK_SCARCE: Duration = Duration::from_millis(20);
 /// Free disk space in bytes below which even flushes stop.
 pub(crate) const FLUSH_RESERVE_BYTES: u64 = 64 << 20;
 
-/// Flushes chunks, and deletes removed ones, until the store is closed. Rewrites have their own thread
+/// Flushes chunks, and deletes removed ones, until the store is closed. Rewrites have their own threads
 /// (`store/rewrites.rs`), since writers wait while memory is full. A round of either visits no idle replica.
 pub(super) fn run_background(inner: &Inner) {
     while inner.stop.wait(if inner.memory.scarce() { TICK_SCARCE } else { TICK })
@@ -51,17 +51,12 @@ pub(super) fn run_background(inner: &Inner) {
         let due = inner.replicas().due(flush_bytes, flush_age, now);
         let unflushed = || inner.replicas().due(0, flush_age, now).into_iter().collect();
         inner.retries.retain_due(Task::Flush, unflushed);
-        let flush = |chunk| {
-            if !inner.stop.stopped() && !inner.replicas().flushes_spilled(chunk) {
-                let flush = || flush_chunk(inner, chunk);
-                inner.retries.run((Task::Flush, chunk), Instant::now(), flush);
-            }
-        };
-        due.into_iter().for_each(flush);
+        let flush = |chunks: &[ChunkId]| flush_together(inner, chunks);
+        due.chunks(inner.config.workers).for_each(flush);
         // If memory is scarce, flush the largest chunks before they are due.
         let early =
             if inner.memory.scarce() { inner.replicas().due(0, flush_age, now) } else { vec![] };
-        early.into_iter().take_while(|_| inner.memory.scarce()).for_each(flush);
+        early.chunks(inner.config.workers).take_while(|_| inner.memory.scarce()).for_each(flush);
         if let Err(error) = inner.delete_unused_spills() {
             tracing::warn!("cannot delete spilled parts: {error}");
         }
@@ -69,6 +64,29 @@ pub(super) fn run_background(inner: &Inner) {
             tracing::warn!("cannot delete the files of removed chunks: {error}");
         }
     }
+}
+
+/// Flushes different chunks, each in a thread of its own.
+pub(super) fn flush_together(inner: &Inner, chunks: &[ChunkId]) {
+    let flush = |chunk: ChunkId| {
+        if !inner.stop.stopped() && !inner.replicas().flushes_spilled(chunk) {
+            inner.retries.run((Task::Flush, chunk), Instant::now(), || flush_locked(inner, chunk));
+        }
+    };
+    let Some((own, others)) = chunks.split_first() else { return };
+    let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
+    std::thread::scope(|scope| {
+        for chunk in others {
+            if std::thread::Builder::new()
+                .name("flush".into())
+                .spawn_scoped(scope, || flush(*chunk))
+                .is_err()
+            {
+                flush(*chunk);
+            }
+        }
+        flush(*own);
+    });
 }
 
 /// Writes the applied commits of a chunk to segments, if one of them has spilled parts.
@@ -80,6 +98,10 @@ pub(super) fn flush_spilled(inner: &Inner, chunk: ChunkId) -> Result<(), Error> 
 /// Writes the applied commits of a chunk to segments, unless one of them has spilled parts.
 pub(super) fn flush_chunk(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
     let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
+    flush_locked(inner, chunk)
+}
+
+fn flush_locked(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
     inner.poison.check()?;
     let plan = inner.replicas().plan_flush(chunk);
     let Some(plan) = plan.filter(|plan| !plan.has_spilled()) else { return Ok(()) };

@@ -3,12 +3,12 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use tokio::sync::Notify;
 
-use super::disk::Disk;
+use super::{disk::Disk, lock};
 use crate::Error;
 
 const MARKER: &str = "io_error";
@@ -20,18 +20,21 @@ pub(crate) struct Poison {
     marker: PathBuf,
     reason: OnceLock<String>,
     notify: Notify,
+    /// True while the marker is that of an earlier process, whose journal is intact.
+    may_clear: Mutex<bool>,
 }
 
 impl Poison {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
         let (marker, notify) = (dir.join(MARKER), Notify::new());
-        Self { disk, marker, reason: OnceLock::new(), notify }
+        Self { disk, marker, reason: OnceLock::new(), notify, may_clear: Mutex::default() }
     }
 
     /// Stops the store; the first reason is kept.
     pub(crate) fn set(&self, reason: String) {
         if self.reason.set(reason.clone()).is_ok() {
             tracing::error!("{reason}");
+            *lock(&self.may_clear) = false;
             // The marker makes the next start verify the disk. Writing it may fail for the same reason.
             let noted = self.disk.write_note(&self.marker, &reason);
             let dir = self.marker.parent().unwrap_or(Path::new(""));
@@ -70,8 +73,16 @@ impl Poison {
         })
     }
 
+    pub(crate) fn allow_clearing(&self) {
+        *lock(&self.may_clear) = true;
+    }
+
     /// Deletes the marker of an earlier process, after all files have been verified.
     pub(crate) fn clear_mark(&self) -> Result<(), Error> {
+        let mut may_clear = lock(&self.may_clear);
+        if !std::mem::take(&mut *may_clear) {
+            return Ok(());
+        }
         self.disk.remove(&self.marker).map_err(|error| Error::Disk {
             action: "remove the marker of an earlier disk failure".into(),
             cause: error.into(),

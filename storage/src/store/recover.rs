@@ -31,7 +31,7 @@ use hypertide_proto::{
 use super::{
     Inner, StoreConfig,
     admit::decode_part,
-    aside,
+    aside, audit,
     cache::StoreCaches,
     disk::{Disk, sync_dir, timed_disk::TimedDisk},
     file::stored,
@@ -74,6 +74,9 @@ pub(super) fn open(
     let (mut journal, renewed) = open_journal(disk.as_ref(), &config.dir, &node)?;
     let limits = file_limits(&config);
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
+    if marked.is_some() {
+        files.suspect_all(&node);
+    }
     if !node.settled() {
         node.settle(disk.as_ref(), &config.dir)?;
     }
@@ -82,7 +85,9 @@ pub(super) fn open(
     let mut recovered = std::mem::take(&mut journal.recovered);
     let decisions: Vec<Decision> =
         std::mem::take(&mut recovered.decisions).into_iter().map(decision).collect();
-    let whole = recovered.damaged.is_empty();
+    if marked.is_some() && recovered.damaged.is_empty() {
+        poison.allow_clearing();
+    }
     // A lost journal cannot tell which files are newer than their manifests, so all of them are read. The cluster must
     // learn of everything that is here.
     let busy = (!renewed).then(|| recovered.parts.iter().map(|(key, ..)| key.chunk).collect());
@@ -92,12 +97,6 @@ pub(super) fn open(
     for (chunk, csn) in node.removals().chunks {
         // The time of the removal is unknown, so the chunk is kept as if it had been removed now.
         replicas.set_removed(chunk, csn, Instant::now());
-    }
-    if marked.is_some() {
-        audit(&mut replicas, &files, &node)?;
-        if whole {
-            poison.clear_mark()?;
-        }
     }
     let broken = |what| Error::Disk { action: "recover the chunks".into(), cause: Box::from(what) };
     replicas.check().map_err(broken)?;
@@ -134,6 +133,7 @@ pub(super) fn open(
         renewed: renewed.into(),
         closed: false.into(),
     };
+    audit::verify_suspects(&inner, inner.config.audit_bytes)?;
     Ok((inner, decisions))
 }
 
@@ -198,27 +198,6 @@ fn forget_cached(disk: &dyn Disk, dir: &Path) {
             tracing::debug!("cannot drop {} from the page cache: {error}", path.display());
         }
     }
-}
-
-/// Verifies every chunk file after a disk failure, before any of them is served.
-fn audit(replicas: &mut Replicas, files: &Files, node: &NodeFile) -> Result<(), Error> {
-    for chunk in node.manifests().into_keys() {
-        files.forget_cached(chunk);
-        let verified = match files.get(node, chunk) {
-            Ok(Some(file)) => file.verify(),
-            Ok(None) => Ok(()),
-            Err(error) => Err(error),
-        };
-        match verified {
-            Ok(()) => {}
-            Err(Error::Damaged { what, .. }) => {
-                tracing::error!("chunk {chunk} is damaged: {what}");
-                replicas.mark_damaged(chunk, &what);
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }
 
 /// Restores the state of all chunk files. `busy` are the chunks with parts in the journal; `None` if unknown.

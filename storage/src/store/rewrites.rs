@@ -1,6 +1,6 @@
-//! Background thread that rewrites chunk files: purges deleted rows, merges small segments, and releases unused space.
+//! Background threads that rewrite chunk files: they purge deleted rows, merge small segments, and release unused space.
 //!
-//! It holds the write lock only to begin a rewrite and to put its result in place, so that flushes go on meanwhile. If a
+//! Each has its share of the chunks. It holds the write lock only to begin a rewrite and to put its result in place, so that flushes go on meanwhile. If a
 //! rewrite is not possible now, because somebody else rewrites the chunk or because memory or disk space are scarce, it
 //! is tried again later.
 
@@ -10,6 +10,7 @@ use std::{
 };
 
 use hypertide_proto::ids::ChunkId;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Inner, retries::Task};
 use crate::compact::{self, Goal};
@@ -20,8 +21,8 @@ const TICK: Duration = Duration::from_millis(200);
 pub(super) const ERASE_DELAY: Duration = Duration::from_hours(6);
 
 /// Purges and merges chunks until the store is closed.
-pub(super) fn run_background(inner: &Inner) {
-    let mut rewrites = Rewrites::default();
+pub(super) fn run_background(inner: &Inner, worker: u64) {
+    let mut rewrites = Rewrites { worker, ..Rewrites::default() };
     while inner.stop.wait(TICK) && inner.poison.reason().is_none() {
         rewrites.run(inner, Instant::now());
     }
@@ -30,6 +31,7 @@ pub(super) fn run_background(inner: &Inner) {
 /// State of the background rewrites.
 #[derive(Debug, Default)]
 pub(super) struct Rewrites {
+    worker: u64,
     /// Chunks without segments that qualify for a merge, with their number of segments at the last attempt.
     merged: BTreeMap<ChunkId, u64>,
     /// Chunks whose files may still hold purged rows, with the time of the first such purge.
@@ -40,9 +42,14 @@ impl Rewrites {
     /// Purges and merges all chunks that are due.
     pub(super) fn run(&mut self, inner: &Inner, now: Instant) {
         let retries = &inner.retries;
+        let worker = self.worker;
+        // The ids of one node's chunks often have a common divisor.
+        let is_own = |chunk: &ChunkId| {
+            xxh3_64(&chunk.0.to_le_bytes()) % inner.config.workers as u64 == worker
+        };
         let purged = inner.due_purges(now);
         retries.retain_due(Task::Purge, || purged.iter().copied().collect());
-        for chunk in purged.into_iter().take_while(|_| !inner.stop.stopped()) {
+        for chunk in purged.into_iter().filter(is_own).take_while(|_| !inner.stop.stopped()) {
             retries.run((Task::Purge, chunk), now, || {
                 compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO)?;
                 if inner.file(chunk)?.is_some_and(|file| !file.header().garbage.is_empty()) {
@@ -56,7 +63,7 @@ impl Rewrites {
         retries.retain_due(Task::Merge, || crowded.keys().copied().collect());
         self.merged.retain(|chunk, _| crowded.contains_key(chunk));
         for (chunk, segments) in crowded.into_iter().take_while(|_| !inner.stop.stopped()) {
-            if self.merged.get(&chunk) == Some(&segments) {
+            if !is_own(&chunk) || self.merged.get(&chunk) == Some(&segments) {
                 continue;
             }
             let succeeded = retries.run((Task::Merge, chunk), now, || {

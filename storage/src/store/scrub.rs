@@ -10,7 +10,7 @@ use std::{
 use hypertide_proto::ids::ChunkId;
 
 use super::{
-    Inner,
+    Inner, audit,
     check::{Pace, check},
 };
 use crate::Error;
@@ -65,6 +65,9 @@ impl Counters {
 
 /// Scrubs files until the store is closed.
 pub(super) fn run_background(inner: &Inner) {
+    if let Err(error) = audit::verify_suspects(inner, u64::MAX) {
+        tracing::warn!("cannot verify all files after a disk failure: {error}");
+    }
     if inner.config.scrub_bytes_per_second == 0 {
         return;
     }

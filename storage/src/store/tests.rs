@@ -97,6 +97,29 @@ fn file(store: &ChunkStore, chunk: ChunkId) -> Arc<ChunkFile> {
 }
 
 #[test]
+fn several_workers_flush_and_merge_all_chunks() {
+    let dir = directory();
+    let store =
+        ChunkStore::open(StoreConfig { workers: 4, background: true, ..config(dir.path()) })
+            .expect("it opens");
+    let chunks = [2, 4, 6, 8, 10, 12].map(ChunkId);
+    for seq in 1..=9 {
+        let mut decisions = chunks.map(|chunk| prepare_commit(&store, chunk, seq, rows(0..10)));
+        let links = chunks
+            .map(|chunk| hypertide_proto::decision::ChunkLink { chunk, prev: Csn(seq - 1) })
+            .into();
+        decisions[0].fate = Fate::Committed { csn: Csn(seq), links };
+        store.decide(&decisions[..1]).expect("it is decided");
+        flush::flush_together(&store.inner, &chunks);
+        assert!(chunks.iter().all(|chunk| file(&store, *chunk).manifest().flushed.csn == Csn(seq)));
+    }
+    until("merges", || store.report(&chunks).iter().all(|report| report.segments < 9));
+    drop(store);
+    let store = ChunkStore::open(config(dir.path())).expect("it opens again");
+    assert_eq!(chunks.map(|chunk| scan(&store, chunk, 9).expect("it is read")), [90; 6]);
+}
+
+#[test]
 fn deletes_that_wait_for_their_purge_do_not_count_as_waste() {
     let dir = directory();
     let store = ChunkStore::open(config(dir.path())).expect("it opens");

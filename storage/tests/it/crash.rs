@@ -372,6 +372,16 @@ async fn a_failed_sync_ends_the_store_and_all_files_are_verified_at_the_next_sta
     Disk::write_note(&machine, Path::new("/data/io_error"), "the disk failed").unwrap();
     let store = open(&machine).unwrap();
     assert_eq!(store.damaged(), [ChunkId(98)]);
+    store.close();
+    // A start that verifies nothing keeps the marker, and the first use of the file finds the byte.
+    Disk::write_note(&machine, Path::new("/data/io_error"), "the disk failed").unwrap();
+    let config = hypertide_storage::StoreConfig { audit_bytes: 0, ..crate::support::work::quiet() };
+    let store =
+        hypertide_storage::ChunkStore::open_on(config, std::sync::Arc::new(machine.clone()))
+            .unwrap();
+    assert_eq!(store.damaged(), []);
+    assert!(machine.image().paths().contains(&"/data/io_error".into()));
+    assert!(matches!(store.merge(ChunkId(98)), Err(Error::Damaged { .. })));
 }
 
 #[tokio::test]

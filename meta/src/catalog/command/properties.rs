@@ -194,6 +194,9 @@ impl Command {
             }
             Self::ChangeLocks(change) => repeatable(change.since()).add_bytes(encode(change).len()),
             Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
+            Self::SetRebalancing(wanted) if wanted.repair_bytes_per_second.is_some() => {
+                immediate(ClusterVersion::MANY_NODES)
+            }
             Self::SetLearner { .. }
             | Self::SetZone { .. }
             | Self::RegisterData { zone: Some(_), .. } => immediate(ClusterVersion::MANY_NODES),

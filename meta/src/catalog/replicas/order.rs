@@ -37,11 +37,22 @@ pub struct Rebalancing {
     pub enabled: bool,
     /// Rate limit of a single copy in bytes per second.
     pub bytes_per_second: u64,
+    /// The same for a copy that replaces a missing replica, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair_bytes_per_second: Option<u64>,
+}
+
+impl Rebalancing {
+    /// Returns the rate limit of a repair in bytes per second.
+    #[must_use]
+    pub fn repair_rate(&self) -> u64 {
+        self.repair_bytes_per_second.unwrap_or(self.bytes_per_second)
+    }
 }
 
 impl Default for Rebalancing {
     fn default() -> Self {
-        Self { enabled: true, bytes_per_second: BYTES_PER_SECOND }
+        Self { enabled: true, bytes_per_second: BYTES_PER_SECOND, repair_bytes_per_second: None }
     }
 }
 
@@ -57,8 +68,9 @@ impl fmt::Display for Order {
 
 impl fmt::Display for Rebalancing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { enabled, bytes_per_second } = self;
-        write!(f, "rebalancing enabled={enabled} bytes_per_second={bytes_per_second}")
+        let Self { enabled, bytes_per_second, repair_bytes_per_second } = self;
+        write!(f, "rebalancing enabled={enabled} bytes_per_second={bytes_per_second}")?;
+        repair_bytes_per_second.iter().try_for_each(|rate| write!(f, " repair={rate}"))
     }
 }
 

@@ -160,9 +160,12 @@ impl Catalog {
         let chunk: &mut Chunk = self.chunks.get_mut(&part.chunk).expect("the part was checked");
         let prev = chunk.last_csn;
         assert!(prev < step.csn, "commit {} after {prev} in chunk {}", step.csn, chunk.id);
+        let written = self.index.written.entry(chunk.table).or_default();
+        written.subtract(chunk);
         chunk.last_csn = step.csn;
         chunk.chain = chain_after(chunk.chain, step.csn, part.hash);
         chunk.rows = chunk.rows.saturating_add(part.rows);
+        written.add(chunk);
         step.changes.touch(RowKey::Chunk(chunk.id));
         ChunkLink { chunk: chunk.id, prev }
     }

@@ -107,9 +107,13 @@ fn a_large_cluster_moves_only_what_it_must() {
     bench.simulate("at rest");
     bench.add_node_in(Some("2".to_owned()));
     assert!((share * 3 / 4..=share).contains(&bench.simulate("a node is added").0));
+    let held = bench.seen[&NodeId(nodes / 2)].chunks.len();
     bench.lose(nodes / 2);
     let (copies, helpers) = bench.simulate("a node is lost");
-    assert!(copies <= share && helpers >= 10, "{copies} copies by {helpers} nodes");
+    assert!(
+        copies <= held && helpers >= 10,
+        "{copies} copies for {held} replicas by {helpers} nodes"
+    );
     (1..=nodes.div_ceil(3)).for_each(|node| bench.lose(node));
     assert_eq!(bench.catalog.standings(|_| false).unavailable, 0);
     assert!(bench.simulate("a zone is lost").0 <= share * nodes as usize * 2 / 5);
@@ -135,6 +139,22 @@ fn buckets_double_only_when_nodes_outnumber_them() {
             "a new table is cut alike"
         );
         assert!(bench.scattered().is_empty());
+    }
+}
+
+#[test]
+fn a_repair_has_the_rate_of_moves_until_it_gets_its_own() {
+    let mut bench = Bench::with_nodes(1);
+    for (repair_bytes_per_second, expected) in [(None, 7), (Some(9), 9)] {
+        bench.apply(&Command::SetRebalancing(Rebalancing {
+            enabled: true,
+            bytes_per_second: 7,
+            repair_bytes_per_second,
+        }));
+        assert_eq!(
+            [Reason::Repair, Reason::Rebalance].map(|reason| reason.rate(&bench.catalog)),
+            [expected, 7]
+        );
     }
 }
 

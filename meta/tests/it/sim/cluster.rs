@@ -13,6 +13,7 @@ use super::{data::Data, leader::Leadership, loss::Taking, ordered::OrderedAppend
 
 pub(crate) const ACCESS: usize = 3;
 pub(crate) const DATA: usize = 4;
+pub(crate) const FIRST_DEFAULT_SEED: u64 = 4_000_000;
 pub(crate) const TABLE: TableId = TableId(1);
 pub(crate) const REPLICAS: u16 = 2;
 /// Length of the fault phase in simulated milliseconds; the healing phase follows.
@@ -168,6 +169,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// The table has one bucket on each node, in a ring, or from [`FIRST_DEFAULT_SEED`] on the default placement.
     pub(crate) fn new(seed: u64, verbose: bool) -> Self {
         let access = Access { up: true, boot: Boot(0), seq: 0, heard: BTreeMap::new() };
         let mut cluster = Self {
@@ -197,7 +199,11 @@ impl Cluster {
             cluster.after(node as u64 * 90, Event::Heartbeat(node));
             cluster.after(node as u64 * 110, Event::Resolve(node));
         }
-        cluster.make_table();
+        cluster.make_table(if seed < FIRST_DEFAULT_SEED {
+            ClusterVersion::SAFE_DEFAULTS
+        } else {
+            ClusterVersion::CURRENT
+        });
         cluster.after(0, Event::Round);
         cluster.after(100, Event::StartWrite);
         cluster.after(3_000, Event::Fault);
@@ -209,7 +215,7 @@ impl Cluster {
         cluster
     }
 
-    fn make_table(&mut self) {
+    fn make_table(&mut self, version: ClusterVersion) {
         let column = |name: &str, column_type| Column::new(name, column_type);
         let columns = vec![column("time", ColumnType::BigInt), column("city", ColumnType::Text)];
         let spec = HypertableSpec {
@@ -232,8 +238,7 @@ impl Cluster {
         };
         let cut = Command::CreateHypertable { table: TABLE, spec, if_not_exists: false };
         let raise = |to| Command::RaiseVersion { to: ClusterVersion(to) };
-        // The expected totals hold for one bucket on each node, in a ring, as tables had before this version.
-        let later = ClusterVersion::MANY_NODES.0;
+        let later = version.next().0;
         let upgrade = (later..=ClusterVersion::CURRENT.0).map(raise);
         for command in (1..later).map(raise).chain([create, cut]).chain(upgrade) {
             self.propose_certainly(0, &command).expect("a new cluster").expect("a new table");

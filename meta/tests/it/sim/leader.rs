@@ -67,7 +67,7 @@ impl Cluster {
             (*chunk, SeenChunk { csn, chain, bytes: 10 << 20, ..SeenChunk::default() })
         };
         let chunks = data.replicas.keys().map(seen).collect();
-        let seen = SeenNode { rid, chunks, damaged: BTreeSet::new() };
+        let seen = SeenNode { rid, chunks, damaged: BTreeSet::new(), workers: 1 };
         let (now, heard) = (self.now, &mut self.access[access].heard);
         let before = heard.get(&rid.node).filter(|before| before.seen.rid == rid);
         let within = HEARD_WITHIN.as_millis() as u64;

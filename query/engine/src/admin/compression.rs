@@ -5,7 +5,7 @@
 //! fails in between, the Raft leader completes the request.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -41,7 +41,7 @@ use crate::{
 
 /// Another name of the parameter `chunk`.
 const CHUNK_ALIAS: &str = "uncompressed_chunk";
-/// Number of chunks that a statement rewrites at the same time.
+/// Number of chunks that a statement rewrites at the same time, unless they lie on more data nodes.
 const CHUNKS_AT_ONCE: usize = 4;
 /// Pause before a failed replica, or its replacement, is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -313,12 +313,13 @@ async fn settle_all(
         return Err(Error::of("XX000", "unexpected reply from the catalog: no chunks"));
     };
     let engine = &session.engine;
+    let nodes = BTreeSet::from_iter(chunks.iter().flat_map(|chunk| &chunk.in_sync)).len();
     let settling = chunks.into_iter().map(|chunk| {
         let settler = Settler { engine: Arc::clone(engine), chunk, deadline };
         settler.run()
     });
     let ended: Vec<Result<u64, Error>> =
-        stream::iter(settling).buffered(CHUNKS_AT_ONCE).collect().await;
+        stream::iter(settling).buffered(CHUNKS_AT_ONCE.max(nodes)).collect().await;
     for result in ended {
         session.changed_at(result?);
     }

@@ -154,7 +154,11 @@ pub(super) const SET_MIN_IN_SYNC: AdminFunction = AdminFunction {
 pub(super) const SET_REBALANCING: AdminFunction = AdminFunction {
     name: "set_rebalancing",
     summary: "Turns automatic rebalancing on or off, and limits the speed of chunk copies.",
-    parameters: &[optional("enabled", Type::Boolean), optional("bytes_per_second", Type::Bigint)],
+    parameters: &[
+        optional("enabled", Type::Boolean),
+        optional("bytes_per_second", Type::Bigint),
+        optional("repair_bytes_per_second", Type::Bigint),
+    ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<RebalancingRow>, set_rebalancing),
@@ -200,13 +204,16 @@ async fn set_rebalancing(
     if let Some(enabled) = arguments.bool("enabled")? {
         wanted.enabled = enabled;
     }
-    if let Some(rate) = arguments.int("bytes_per_second")? {
-        let rate = u64::try_from(rate).ok().filter(|_| rate >= COPY_RATE_MIN);
-        wanted.bytes_per_second = rate.ok_or_else(|| {
-            Error::of("22023", "invalid number of bytes per second")
-                .with_hint(format_args!("The number must be at least {COPY_RATE_MIN}."))
-        })?;
-    }
+    let read_rate = |name| match arguments.int(name)? {
+        Some(rate) if rate < COPY_RATE_MIN => {
+            Err(Error::of("22023", "invalid number of bytes per second")
+                .with_hint(format_args!("The number must be at least {COPY_RATE_MIN}.")))
+        }
+        rate => Ok(rate.map(i64::unsigned_abs)),
+    };
+    wanted.bytes_per_second = read_rate("bytes_per_second")?.unwrap_or(now.bytes_per_second);
+    wanted.repair_bytes_per_second =
+        read_rate("repair_bytes_per_second")?.or(now.repair_bytes_per_second);
     if wanted != *now {
         session.propose(Command::SetRebalancing(wanted.clone())).await?;
     }

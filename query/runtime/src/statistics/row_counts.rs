@@ -10,8 +10,8 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use hypertide_meta::catalog::{Catalog, Table};
-use hypertide_proto::ids::{Csn, TableId};
+use hypertide_meta::catalog::{Catalog, Table, WrittenState};
+use hypertide_proto::ids::TableId;
 
 /// Greatest number of written rows with which a table is counted again after every change.
 const SMALL_TABLE_ROWS: u64 = 100_000;
@@ -33,13 +33,6 @@ struct RowCount {
     purged: u64,
 }
 
-/// A summary of a table's chunks that differs after each change of its rows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WrittenState {
-    pub rows: u64,
-    last_commit: Option<Csn>,
-}
-
 /// The estimated size of a table.
 pub struct RowEstimate {
     pub rows: u64,
@@ -55,7 +48,7 @@ pub struct RowEstimate {
 impl RowCounts {
     pub fn estimate(&self, catalog: &Catalog, table: TableId) -> RowEstimate {
         let RowCount { state, rows, counted_at, counts, purged, .. } = self.last_count(table);
-        let written = WrittenState::of(catalog, table).rows;
+        let written = catalog.written(table).rows;
         let uncounted_rows = written.saturating_sub(state.rows);
         let rows = written.min(rows + uncounted_rows);
         RowEstimate {
@@ -67,13 +60,13 @@ impl RowCounts {
         }
     }
 
-    /// Returns the tables that are due for a count, those with the oldest count first. Visits all chunks of the database.
+    /// Returns the tables that are due for a count, those with the oldest count first.
     pub fn outdated<'a>(&self, catalog: &'a Catalog) -> Vec<&'a Table> {
         self.lock().retain(|id, _| catalog.table(*id).is_some());
         let is_due = |table: &&Table| {
             let last = self.last_count(table.id);
             last.paused_until.is_none_or(|until| until <= Instant::now())
-                && last.state != WrittenState::of(catalog, table.id)
+                && last.state != catalog.written(table.id)
         };
         let mut tables: Vec<&Table> = catalog.tables().filter(is_due).collect();
         tables.sort_by_cached_key(|table| self.last_count(table.id).counted_at);
@@ -82,7 +75,7 @@ impl RowCounts {
 
     /// Records the count of a table in the newest snapshot of `catalog`; `None` if it has failed.
     pub fn record(&self, catalog: &Catalog, table: TableId, rows: Option<u64>) {
-        let state = WrittenState::of(catalog, table);
+        let state = catalog.written(table);
         let mut all = self.lock();
         let last = all.entry(table).or_default();
         last.paused_until =
@@ -111,14 +104,5 @@ impl RowCounts {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, RowCount>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl WrittenState {
-    pub fn of(catalog: &Catalog, table: TableId) -> Self {
-        catalog.chunks_of(table).fold(Self::default(), |state, chunk| Self {
-            rows: state.rows + chunk.rows,
-            last_commit: state.last_commit.max(Some(chunk.last_csn)),
-        })
     }
 }

@@ -7,10 +7,8 @@ use std::{
 };
 
 use arrow::array::RecordBatch;
-use hypertide_meta::catalog::Catalog;
+use hypertide_meta::catalog::{Catalog, WrittenState};
 use hypertide_proto::ids::TableId;
-
-use super::row_counts::WrittenState;
 
 /// Number of tables above which the entry that was used longest ago is dropped.
 const TABLES_MAX: usize = 256;
@@ -20,8 +18,6 @@ const CHANGED_SHARE: u64 = 5;
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// Pause after a sample, in multiples of the time that it took.
 const PAUSE_FACTOR: u32 = 50;
-/// Time for each further chunk of a table during which the sum of their rows is not computed again.
-const CHUNK_PAUSE: Duration = Duration::from_micros(100);
 
 /// The rows of a table at some moment.
 #[derive(Debug)]
@@ -63,19 +59,13 @@ pub struct TableProfiles {
 #[derive(Debug)]
 struct ProfileEntry {
     profile: Option<(Arc<TableProfile>, Instant)>,
-    written: WrittenState,
-    written_until: Instant,
+    used_at: Instant,
     paused_until: Instant,
 }
 
 impl TableProfiles {
     pub fn get(&self, table: TableId) -> Option<Arc<TableProfile>> {
         self.lock().get(&table)?.profile.as_ref().map(|(profile, _)| Arc::clone(profile))
-    }
-
-    /// Returns the number of rows that were ever written to the chunks of a table.
-    pub fn written_rows(&self, catalog: &Catalog, table: TableId) -> u64 {
-        self.with_entry(catalog, table, |entry| entry.written.rows)
     }
 
     /// Returns the need of a table, if it has one. Other callers then find none until the deadline or the next record.
@@ -85,8 +75,10 @@ impl TableProfiles {
         table: TableId,
         deadline: Instant,
     ) -> Option<ProfileNeed> {
-        self.with_entry(catalog, table, |entry| {
-            let need = entry.need().filter(|_| entry.paused_until <= Instant::now())?;
+        self.with_entry(table, |entry| {
+            let need = entry
+                .need(catalog.written(table))
+                .filter(|_| entry.paused_until <= Instant::now())?;
             entry.paused_until = deadline;
             Some(need)
         })
@@ -94,37 +86,25 @@ impl TableProfiles {
 
     pub fn record(&self, catalog: &Catalog, table: TableId, profile: TableProfile, took: Duration) {
         self.lock().retain(|id, _| catalog.table(*id).is_some());
-        self.with_entry(catalog, table, |entry| {
-            entry.written = profile.written;
+        self.with_entry(table, |entry| {
             entry.profile = Some((Arc::new(profile), Instant::now()));
             entry.paused_until = Instant::now() + took * PAUSE_FACTOR;
         });
     }
 
-    fn with_entry<T>(
-        &self,
-        catalog: &Catalog,
-        table: TableId,
-        work: impl FnOnce(&mut ProfileEntry) -> T,
-    ) -> T {
+    fn with_entry<T>(&self, table: TableId, work: impl FnOnce(&mut ProfileEntry) -> T) -> T {
         let now = Instant::now();
         let mut all = self.lock();
         if all.len() >= TABLES_MAX && !all.contains_key(&table) {
-            let oldest = all.iter().min_by_key(|(_, entry)| entry.written_until).map(|(id, _)| *id);
+            let oldest = all.iter().min_by_key(|(_, entry)| entry.used_at).map(|(id, _)| *id);
             all.remove(&oldest.expect("there are entries"));
         }
-        let blank = ProfileEntry {
+        let entry = all.entry(table).or_insert(ProfileEntry {
             profile: None,
-            written: WrittenState::default(),
-            written_until: now,
+            used_at: now,
             paused_until: now,
-        };
-        let entry = all.entry(table).or_insert(blank);
-        if entry.written_until <= now {
-            entry.written = WrittenState::of(catalog, table);
-            entry.written_until =
-                now + CHUNK_PAUSE * catalog.chunk_count(table).saturating_sub(1) as u32;
-        }
+        });
+        entry.used_at = now;
         work(entry)
     }
 
@@ -134,13 +114,13 @@ impl TableProfiles {
 }
 
 impl ProfileEntry {
-    fn need(&self) -> Option<ProfileNeed> {
+    fn need(&self, written: WrittenState) -> Option<ProfileNeed> {
         let Some((profile, taken)) = &self.profile else { return Some(ProfileNeed::Urgent) };
-        let changed = self.written.rows.abs_diff(profile.written.rows);
-        if changed > profile.written.rows.min(self.written.rows) {
+        let changed = written.rows.abs_diff(profile.written.rows);
+        if changed > profile.written.rows.min(written.rows) {
             return Some(ProfileNeed::Urgent);
         }
-        let is_old = self.written != profile.written && taken.elapsed() > AGE_MAX;
+        let is_old = written != profile.written && taken.elapsed() > AGE_MAX;
         (is_old || changed > profile.live_rows / CHANGED_SHARE).then_some(ProfileNeed::Outdated)
     }
 }

@@ -227,10 +227,11 @@ typed_row! {
         copies_done: Int8,
         moves_done: Int8,
         bytes_copied: Int8,
+        repair_bytes_per_second: Int8,
     }
 }
 
-pub(crate) fn rebalancing(_image: &Image, status: &StatusReply) -> Vec<RebalancingStatusRow> {
+pub(crate) fn rebalancing(image: &Image, status: &StatusReply) -> Vec<RebalancingStatusRow> {
     let now = status.rebalance.unwrap_or_default();
     vec![RebalancingStatusRow {
         enabled: now.enabled,
@@ -239,6 +240,7 @@ pub(crate) fn rebalancing(_image: &Image, status: &StatusReply) -> Vec<Rebalanci
         copies_done: signed(now.copies_done),
         moves_done: signed(now.moves_done),
         bytes_copied: signed(now.bytes_copied),
+        repair_bytes_per_second: signed(image.catalog.rebalancing().repair_rate()),
     }]
 }
 

@@ -1,7 +1,7 @@
 //! Holds back the decisions of appends for a moment, so that the next `Prepare` to a data node can carry them.
 //!
 //! A data node that lacks a decision asks for it before a scan. That is correct but slower, so decisions wait only during a
-//! run of commits in which this access node sends no query. They leave after two [`HOLD_TIME`]s at the latest.
+//! run of commits in which this access node sends no query. They wait longer for more disks, since such commits take longer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +12,9 @@ use std::{
 use hypertide_distributed::LatencyTracker;
 use hypertide_proto::{decision::Decision, ids::Rid};
 
-/// Age at which a decision is sent on its own, and the longest pause within a run.
+/// Age at which a decision is sent on its own, and the longest pause within a run, for each [`HOLD_DISKS`] of a commit.
 pub(super) const HOLD_TIME: Duration = Duration::from_millis(20);
+const HOLD_DISKS: usize = 8;
 /// Number of commits that make a run.
 const RUN_COMMITS: u64 = 4;
 
@@ -26,12 +27,12 @@ pub struct DecisionOutbox {
 
 #[derive(Debug, Default)]
 struct OutboxState {
-    /// The decisions for each disk, with the arrival time of the first.
+    /// The decisions for each disk, with the time at which the first is due.
     held: BTreeMap<Rid, (Instant, Vec<Decision>)>,
     /// True while a task sends the overdue decisions.
     has_sender: bool,
     run_commits: u64,
-    /// Time of the last commit, and the number of answered fragments then.
+    /// Time at which the run ends, and the number of answered fragments at its last commit.
     last_commit: Option<(Instant, u64)>,
 }
 
@@ -41,12 +42,12 @@ impl DecisionOutbox {
         Self { fragments, state: Mutex::default() }
     }
 
-    /// Counts a commit. Returns true if another one is likely to precede the next query.
-    pub(super) fn count_commit(&self, now: Instant) -> bool {
+    /// Counts a commit on so many disks. Returns true if another one is likely to precede the next query.
+    pub(super) fn count_commit(&self, disks: usize, now: Instant) -> bool {
         let fragments = self.fragments.answer_count();
         let mut state = self.lock();
-        let last = state.last_commit.replace((now, fragments));
-        let continues = last.is_some_and(|(at, seen)| now < at + HOLD_TIME && seen == fragments);
+        let last = state.last_commit.replace((now + hold_time(disks), fragments));
+        let continues = last.is_some_and(|(end, seen)| now < end && seen == fragments);
         state.run_commits = if continues { state.run_commits + 1 } else { 1 };
         state.run_commits >= RUN_COMMITS
     }
@@ -55,14 +56,15 @@ impl DecisionOutbox {
     pub fn is_in_run(&self) -> bool {
         let state = self.lock();
         state.run_commits >= RUN_COMMITS
-            && state.last_commit.is_some_and(|(at, _)| at.elapsed() < HOLD_TIME)
+            && state.last_commit.is_some_and(|(end, _)| Instant::now() < end)
     }
 
     /// Keeps a decision for these disks. Returns true if the caller must start the task that calls [`Self::take_overdue`].
     pub(super) fn hold(&self, disks: BTreeSet<Rid>, decision: &Decision, now: Instant) -> bool {
         let mut state = self.lock();
+        let due = now + hold_time(disks.len());
         for rid in disks {
-            state.held.entry(rid).or_insert((now, Vec::new())).1.push(decision.clone());
+            state.held.entry(rid).or_insert((due, Vec::new())).1.push(decision.clone());
         }
         !std::mem::replace(&mut state.has_sender, true)
     }
@@ -76,7 +78,7 @@ impl DecisionOutbox {
     pub(super) fn take_overdue(&self, now: Instant) -> Option<Vec<(Rid, Vec<Decision>)>> {
         let mut state = self.lock();
         state.has_sender = !state.held.is_empty();
-        let overdue = state.held.extract_if(.., |_, (since, _)| *since + HOLD_TIME <= now);
+        let overdue = state.held.extract_if(.., |_, (due, _)| *due <= now);
         let overdue = overdue.map(|(rid, (_, decisions))| (rid, decisions)).collect();
         state.has_sender.then_some(overdue)
     }
@@ -84,6 +86,10 @@ impl DecisionOutbox {
     fn lock(&self) -> MutexGuard<'_, OutboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn hold_time(disks: usize) -> Duration {
+    HOLD_TIME * disks.div_ceil(HOLD_DISKS).max(1) as u32
 }
 
 #[cfg(test)]
@@ -99,12 +105,16 @@ mod tests {
     fn a_query_or_a_pause_ends_a_run() {
         let fragments = LatencyTracker::default();
         let outbox = DecisionOutbox::new(fragments.clone());
-        let run = |now| [(); 5].map(|()| outbox.count_commit(now));
+        let run = |now| [(); 5].map(|()| outbox.count_commit(2, now));
         let start = Instant::now();
         assert_eq!(run(start), [false, false, false, true, true]);
         fragments.answered(Duration::ZERO);
         assert_eq!(run(start), [false, false, false, true, true]);
         assert_eq!(run(start + HOLD_TIME), [false, false, false, true, true]);
+        assert!(
+            outbox.count_commit(48, start + HOLD_TIME)
+                && outbox.count_commit(48, start + 5 * HOLD_TIME)
+        );
     }
 
     #[test]

@@ -175,7 +175,8 @@ proptest! {
         prop_assert!(groups.iter().zip(&chunks).all(|(group, chunk)| group.lies_in(chunk)));
 
         let now = table(after.into());
-        let edges = Edges::of(&now, chunks.iter());
+        let mut edges = Edges::default();
+        chunks.iter().for_each(|chunk| edges.add(&now.hypertable().expect("it is one").dimensions, chunk));
         let groups = split(&now, &edges, &rows).expect("the rows are right");
         let points = |group: &Group| -> Vec<(i64, i64)> {
             let hash_of = |place: &Option<String>| hash(place.as_deref().map_or(HashKey::Null, HashKey::Text));

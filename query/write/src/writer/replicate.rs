@@ -198,9 +198,17 @@ impl Writer {
 
     /// Waits for deliveries in flight until every replica has all parts.
     pub(super) async fn land(&mut self) {
-        while !self.under_way.is_empty() && !self.missing(Members::All).is_empty() {
+        while !self.under_way.is_empty() && self.lacks_anything() {
             self.join_one().await;
         }
+    }
+
+    /// Returns true if [`Self::missing`] has an entry for any replica. The chunks that were sent last tend to be answered last.
+    fn lacks_anything(&self) -> bool {
+        self.shares.values().rev().any(|share| {
+            let lacks = |rid| share.lacking(rid).next().is_some() || self.is_sync_due(share, rid);
+            Members::All.of(share).any(lacks)
+        })
     }
 
     /// Sends missing parts until no replica lacks any. Fails if a chunk was closed meanwhile, and notes it.

@@ -62,6 +62,7 @@ impl Catalog {
             return None;
         }
         let mut chunks = staged.chunks.clone();
+        let mut written = staged.index.written.clone();
         for item in base.chunks.diff(&self.chunks) {
             let DiffItem::Update { new: (id, chunk), .. } = item else { return None };
             // The block drops the chunks of a store without naming it.
@@ -70,7 +71,9 @@ impl Catalog {
             {
                 return None;
             }
-            chunks.insert(*id, chunk.clone());
+            let sums = written.entry(chunk.table).or_default();
+            sums.subtract(&chunks.insert(*id, chunk.clone())?);
+            sums.add(chunk);
         }
         let (old, own, new) = (&base.index, &staged.index, &self.index);
         let index = Index {
@@ -78,6 +81,7 @@ impl Catalog {
             caggs: own.caggs.clone(),
             routine_names: own.routine_names.clone(),
             table_chunks: own.table_chunks.clone(),
+            written,
             corners: own.corners.clone(),
             replicas: own.replicas.clone(),
             // A block releases commits when it drops a chunk.

@@ -67,7 +67,7 @@ impl KeyCheck {
             let frame = session.frame_for_keys(writer, &read).await?;
             let Frame { snapshot: Snapshot { image, .. }, engine, .. } = &frame;
             let Some(link) = image.catalog.foreign_key(self.id) else { return Ok(()) };
-            let rows: u64 = image.catalog.chunks_of(parent).map(|chunk| chunk.rows).sum();
+            let rows = image.catalog.written(parent).rows;
             let reads_all =
                 is_cached && rows <= PRELOADED_ROWS_MAX && engine.parent_keys.begin_preload(link);
             let found = find_parent_keys(&frame, link, Some(keys).filter(|_| !reads_all)).await?;
