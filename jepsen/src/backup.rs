@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Time limit for one backup or restore.
-const LIMIT: Duration = Duration::from_secs(180);
+pub(crate) const LIMIT: Duration = Duration::from_secs(180);
 /// Time limit for the start of the new cluster.
 const START_LIMIT: Duration = Duration::from_secs(90);
 /// Pause after each backup, also after a failed one.
@@ -154,8 +154,8 @@ async fn make(
     Ok(Made { dir, start_us, end_us: micros() })
 }
 
-/// Runs the binary, which must succeed.
-async fn run(binary: &Path, line: &[&str]) -> anyhow::Result<()> {
+/// Runs the binary, which must succeed. Returns its standard output.
+pub(crate) async fn run(binary: &Path, line: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new(binary);
     command.args(line).kill_on_drop(true).stdin(Stdio::null());
     let output = tokio::time::timeout(LIMIT, command.output()).await;
@@ -163,7 +163,7 @@ async fn run(binary: &Path, line: &[&str]) -> anyhow::Result<()> {
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
     }
-    Ok(())
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// A cluster in one process, which is stopped when this value is dropped.
@@ -230,7 +230,7 @@ impl Fresh {
 }
 
 /// Returns the PostgreSQL and Flight SQL addresses of the access node, once it has written them.
-fn addresses(dir: &Path) -> Option<(String, String)> {
+pub(crate) fn addresses(dir: &Path) -> Option<(String, String)> {
     let endpoints: Value =
         serde_json::from_slice(&std::fs::read(dir.join("endpoints.json")).ok()?).ok()?;
     let nodes = endpoints.get("nodes")?.as_array()?;
@@ -240,7 +240,7 @@ fn addresses(dir: &Path) -> Option<(String, String)> {
 }
 
 /// Reads the restored tables.
-async fn read(
+pub(crate) async fn read(
     sql: &Sql,
     there: impl Fn(&str) -> bool,
     source: Source,

@@ -8,6 +8,7 @@
 //! - [`nemesis`] injects faults according to a schedule that is derived from the seed, and proves that each had an
 //!   effect.
 //! - [`backup`] makes backups during the faults, and restores them to other clusters.
+//! - [`archive`] does the same with moments of the archive, and tiers chunks.
 //! - [`checker`] checks the properties, each with a pure function of the recorded evidence; [`results`] and
 //!   [`timeline`] report the results.
 //! - [`run`] performs one run, [`suite`] many; [`shrink`] searches for a smaller set of faults that still fails.
@@ -15,6 +16,7 @@
 
 #![expect(clippy::print_stdout, reason = "standard output is what the command line answers on")]
 
+mod archive;
 mod backup;
 mod checker;
 mod client;

@@ -14,6 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
+    archive::ArchiveLoad,
     backup::Saving,
     checker::evidence::{Closing, Evidence},
     closing,
@@ -117,6 +118,10 @@ impl Run {
     ) -> anyhow::Result<()> {
         self.create_tables(cluster, &workload).await.context("create the tables")?;
         let clock = Instant::now();
+        let mut archive = match self.config.faults.contains(&Kind::Store) {
+            true => Some(ArchiveLoad::start(cluster, self.config.seed, clock).await?),
+            false => None,
+        };
         let (sender, receiver) = mpsc::unbounded_channel();
         let writer = tokio::spawn(write_lines(dir.join("history.jsonl"), receiver));
         let (faults, records) = mpsc::unbounded_channel();
@@ -143,6 +148,7 @@ impl Run {
         let healed_us = micros();
         tokio::time::sleep(Duration::from_secs(RECOVERY_SECONDS)).await;
         load.stop();
+        archive.iter_mut().for_each(ArchiveLoad::stop);
         saving.iter().for_each(Saving::stop);
         missing.extend(wait_all(&mut clients).await.err().map(|error| format!("{error:#}")));
         let stopped_us = micros();
@@ -153,6 +159,9 @@ impl Run {
                 Ok(backups) => closing.backups = backups,
                 Err(error) => closing.missing.push(format!("restore the backups: {error:#}")),
             }
+        }
+        if let Some(archive) = archive {
+            closing.archive = archive.end(cluster, &self.config).await;
         }
         closing::count_chunk_files(cluster, &mut closing);
         closing.idle_us = Some(micros());

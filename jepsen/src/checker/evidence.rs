@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::restore::Backups;
+use super::{archive::ArchiveEvidence, restore::Backups};
 use crate::{config::Config, history::Op, nemesis::plan::Record};
 
 /// A chunk in the catalog of an access node.
@@ -86,6 +86,9 @@ pub(crate) struct Closing {
     /// Backups of the run, and the results of restoring some of them.
     #[serde(default)]
     pub(crate) backups: Backups,
+    /// State of the archive, and the moments restored from it.
+    #[serde(default)]
+    pub(crate) archive: ArchiveEvidence,
     /// Reason for using loopback addresses instead of network namespaces; empty if there were namespaces.
     #[serde(default)]
     pub(crate) loopback: String,

@@ -1,8 +1,9 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C36 are explained in `docs/internals/fault-testing.md`.
+//! The names C1 to C37 are explained in `docs/internals/fault-testing.md`.
 
 mod acked;
+pub(crate) mod archive;
 mod atomic;
 mod availability;
 mod bystanders;
@@ -136,5 +137,6 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         locking::scheduled_job::check(evidence),
         entries::check_archive(evidence),
         bystanders::check(evidence),
+        archive::check(&facts),
     ]
 }

@@ -70,25 +70,30 @@ pub(super) fn check(facts: &Facts<'_>) -> Verdict {
         verdict.violate(violation(what, &[]));
     }
     for restored in &backups.restored {
-        let Restored { snapshot, error, twice, odd, .. } = restored;
+        let Restored { snapshot, error, .. } = restored;
         verdict.fact(error.is_empty(), || {
             let what = format!("the backup at {snapshot} could not be restored: {error}");
             violation(what, &[])
         });
-        if !error.is_empty() {
-            continue;
+        if error.is_empty() {
+            check_content(facts, restored, &mut verdict);
         }
-        verdict.fact(twice.is_empty() && odd.is_empty(), || {
-            let what = format!(
-                "restored at {snapshot}: rows {twice:?} exist more than once, rows {odd:?} were never written"
-            );
-            violation(what, &[])
-        });
-        measurements(facts, restored, &mut verdict);
-        lists(facts, restored, &mut verdict);
-        sums(facts, restored, &mut verdict);
     }
     verdict
+}
+
+/// Compares restored rows with the writes of the history.
+pub(super) fn check_content(facts: &Facts<'_>, restored: &Restored, verdict: &mut Verdict) {
+    let Restored { snapshot, twice, odd, .. } = restored;
+    verdict.fact(twice.is_empty() && odd.is_empty(), || {
+        let what = format!(
+            "restored at {snapshot}: rows {twice:?} exist more than once, rows {odd:?} were never written"
+        );
+        violation(what, &[])
+    });
+    measurements(facts, restored, verdict);
+    lists(facts, restored, verdict);
+    sums(facts, restored, verdict);
 }
 
 impl Restored {

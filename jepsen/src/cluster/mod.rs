@@ -288,6 +288,11 @@ impl Cluster {
         node.with_context(|| format!("there is no node {name}"))
     }
 
+    /// Returns the folder of the archive. It lies outside the directories of the nodes, so their power cuts spare it.
+    pub(crate) fn archive_dir(&self) -> PathBuf {
+        self.dir.join("archive")
+    }
+
     fn rpc_of(&self, role: Role) -> Vec<String> {
         self.of(role).map(|node| format!("{}:{RPC}", self.known_ip(node))).collect()
     }

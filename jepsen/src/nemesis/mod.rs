@@ -17,6 +17,7 @@ pub(crate) mod plan;
 mod power;
 mod process;
 mod resources;
+mod store;
 mod swing;
 
 use std::{
@@ -25,7 +26,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use tokio::sync::{MutexGuard, RwLock};
+use tokio::sync::{Mutex, MutexGuard, RwLock};
 
 use crate::cluster::{Cluster, Node, command, net::Rules};
 pub(crate) use crowd::HEAVY_ROWS;
@@ -82,12 +83,20 @@ pub(crate) struct Nemesis {
     replication: usize,
     /// Held for writing by faults that must be the only one, and for reading by all others.
     gate: RwLock<()>,
+    /// Held by the fault that currently affects the store of the archive.
+    store_busy: Mutex<()>,
 }
 
 impl Nemesis {
     /// Creates a fault injector for this cluster.
     pub(crate) const fn new(cluster: Arc<Cluster>, clock: Instant, replication: usize) -> Self {
-        Self { cluster, clock, replication, gate: RwLock::const_new(()) }
+        Self {
+            cluster,
+            clock,
+            replication,
+            gate: RwLock::const_new(()),
+            store_busy: Mutex::const_new(()),
+        }
     }
 
     fn now_us(&self) -> u64 {
@@ -146,8 +155,10 @@ impl Nemesis {
             return;
         };
         // Faults that affect a process exclude each other.
-        let exclusive =
-            !matches!(event.kind.class(), Class::Network | Class::Membership | Class::Clock);
+        let exclusive = !matches!(
+            event.kind.class(),
+            Class::Network | Class::Membership | Class::Clock | Class::Store
+        );
         let mut held: Vec<MutexGuard<'_, ()>> = Vec::new();
         for node in nodes.iter().filter(|_| exclusive) {
             // To avoid deadlocks, faults with several nodes lock them in the same order.
@@ -169,6 +180,7 @@ impl Nemesis {
             Class::Disk => self.disk(event, first).await,
             Class::Resources => self.resources(event, first, nodes).await,
             Class::Membership => self.membership(event, first).await,
+            Class::Store => self.fail_store(event).await,
         };
         match effect {
             Ok(Effect::Done { effective, proof, trial }) => {

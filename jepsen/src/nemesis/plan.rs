@@ -139,6 +139,8 @@ kinds! {
     Bounce = "bounce" in Membership,
     /// a data node is drained for a while
     Drain = "drain" in Membership,
+    /// the store of the archive is gone or hangs; turns on the archive and tiering, and is not in "everything"
+    Store = "store" in Store,
 }
 
 impl Kind {
@@ -186,6 +188,8 @@ pub(crate) enum Class {
     Clock,
     /// Changes of the cluster's members and of the placement of chunks.
     Membership,
+    /// Faults of the store of the archive.
+    Store,
 }
 
 /// Classes by the group name used on the command line.
@@ -205,7 +209,8 @@ pub(crate) fn kinds(names: &[String]) -> Result<Vec<Kind>, String> {
         let group = GROUPS.iter().find(|(group, _)| *group == name).map(|(_, class)| *class);
         let before = found.len();
         found.extend(KINDS.iter().copied().filter(|kind| match name {
-            "everything" => true,
+            // Earlier releases have no archive.
+            "everything" => *kind != Kind::Store,
             "corruption" => matches!(kind, Kind::Flip | Kind::Truncate | Kind::Zero),
             "links" => matches!(kind, Kind::Delay | Kind::Duplicate | Kind::Reorder),
             "files-io" => kind.shimmed() && kind.class() != Class::Clock,
@@ -323,7 +328,7 @@ pub(crate) fn plan(frame: Frame<'_>, kinds: &[Kind]) -> Vec<Event> {
     while let Some(kind) = rng.pick(kinds).copied() {
         let for_ms = duration(kind, &mut rng);
         // A shorter fault of these kinds would show nothing.
-        let fixed = kind.must_serve() || kind == Kind::Depose;
+        let fixed = kind.must_serve() || matches!(kind, Kind::Depose | Kind::Store);
         let for_ms = if fixed { for_ms } else { faster(for_ms, frame.rate) };
         if at_ms + for_ms >= frame.length_ms {
             break;
@@ -368,7 +373,7 @@ fn duration(kind: Kind, rng: &mut Rng) -> u64 {
         _ if kind == Kind::Depose => rng.range(20_000, 30_000),
         // Longer than a failover, so that one that does not happen shows.
         _ if kind.must_serve() => rng.range(12_000, 20_000),
-        Class::Clock => rng.range(6_000, 15_000),
+        Class::Clock | Class::Store => rng.range(6_000, 15_000),
         Class::Process => rng.range(300, 7_000),
         Class::Network | Class::Resources => rng.range(1_500, 9_000),
         Class::Disk => rng.range(300, 3_000),
@@ -438,7 +443,7 @@ fn target(kind: Kind, frame: Frame<'_>, rng: &mut Rng) -> Target {
             Target::Nodes(names)
         }
         Kind::Zone => draw_zone(frame, rng),
-        Kind::Depose => Target::Leader,
+        Kind::Depose | Kind::Store => Target::Leader,
         Kind::Roles | Kind::Crowd | Kind::Unread => one(frame.access, rng),
         Kind::KillAll | Kind::PowerAll | Kind::Roll => Target::Nodes(everyone()),
         Kind::Flip
@@ -479,7 +484,7 @@ mod tests {
     fn names_mean_kinds() {
         assert_eq!(kinds(&list("none")), Ok(vec![]));
         assert_eq!(kinds(&list("pause,kill,kill")), Ok(vec![Kind::Kill, Kind::Pause]));
-        assert_eq!(kinds(&list("everything")).expect("it is known").len(), KINDS.len());
+        assert_eq!(kinds(&list("everything,store")).expect("it is known").len(), KINDS.len());
         assert_eq!(kinds(&list("kill,krill")), Err("krill".into()));
         assert!(kinds(&list("network")).expect("it is known").contains(&Kind::Ring));
     }

@@ -84,7 +84,7 @@ const fn class_of(record: &Record) -> &'static str {
     match record.event.kind.class() {
         Class::Process => "process",
         Class::Network => "network",
-        Class::Disk => "disk",
+        Class::Disk | Class::Store => "disk",
         Class::Resources => "resources",
         Class::Clock => "clock",
         Class::Membership => "membership",
