@@ -1,11 +1,14 @@
 // Finds the problems in a report about the cluster, each with the next step for the operator.
 
-import { bytes, count } from './format.js';
+import { bytes, count, duration } from './format.js';
 
 const FREE_SHARE_MIN = 0.2;
 const FREE_BYTES_MIN = 2 ** 31;
 const CERTIFICATE_DAYS_MIN = 30;
 const NAMED_TABLES_MAX = 10;
+// The limit of the alert HypertideArchiveLags.
+const LAG_ROUNDS_MAX = 2;
+const LAG_GRACE_MS = 300_000;
 
 const problem = (tone, title, advice, command) => ({ tone, title, advice, command });
 
@@ -37,7 +40,18 @@ function unreplicatedProblem({ count: all, names }, dataNodes, isRepairing) {
   return problem('warn', title, `${listed}. Give each a second replica:`, "SELECT set_replication_factor('NAME', 2)");
 }
 
-function* clusterProblems({ leader, version, nodes, chunks, copies, unreplicated }) {
+function* archiveProblems({ state, error, lag_ms: lag, every_ms: every }) {
+  if (error) {
+    yield problem('bad', `The ${state === 'restoring' ? 'restore' : 'archive'} is failing`,
+      `${error}. The cluster keeps trying. See`, 'hypertide archive status');
+  }
+  if (lag > LAG_ROUNDS_MAX * every + LAG_GRACE_MS) {
+    yield problem('warn', `The archive lags by ${duration(lag)}`,
+      'Newer commits cannot be restored yet. Check the speed of the store, and that all chunks can be read.');
+  }
+}
+
+function* clusterProblems({ leader, version, nodes, chunks, copies, unreplicated, archive }) {
   const access = nodes.filter((node) => node.role === 'access');
   const voters = access.filter((node) => node.membership !== 'learner');
   if (!leader || 2 * voters.filter((node) => node.state === 'up').length <= voters.length) {
@@ -63,6 +77,7 @@ function* clusterProblems({ leader, version, nodes, chunks, copies, unreplicated
     const active = nodes.filter((node) => node.membership === 'active');
     yield unreplicatedProblem(unreplicated, active.length, chunks.under_replicated > 0);
   }
+  if (archive) yield* archiveProblems(archive);
   if (nodes.some((node) => node.version > version)) {
     yield problem('warn', 'An upgrade is incomplete', 'Restart the remaining nodes with the new program. See', 'hypertide cluster status');
   }

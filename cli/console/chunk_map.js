@@ -4,7 +4,7 @@ import { html } from './dom.js';
 import { byName, count, number, timestamp } from './format.js';
 
 // Both lists begin with the gravest state, which gives a cell its look.
-export const REPLICA_STATES = { offline: 'node away', joining: 'catching up', behind: 'behind', in_sync: 'in sync', compressed: 'compressed' };
+export const REPLICA_STATES = { offline: 'node away', joining: 'catching up', behind: 'behind', in_sync: 'in sync', compressed: 'compressed', cold: 'cold' };
 export const CHUNK_STATES = { unavailable: 'unreadable', under_replicated: 'too few replicas', healthy: 'healthy' };
 const LABELS_MAX = 6;
 

@@ -125,3 +125,19 @@ tests:
     alert_rule_test: [{ alertname: HypertideTableUnreplicated, eval_time: 35m, exp_alerts: [] }]
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="HypertideTableUnreplicated",alertstate="firing",table="db.public.m"})', eval_time: 45m, exp_samples: [value: 1] }
+  - interval: 1m
+    input_series:
+      - { series: 'hypertide_archive_lag_seconds{job="hypertide",node="a1"}', values: 0+60x40 }
+      - { series: 'hypertide_archive_lag_seconds{job="hypertide",node="cut off"}', values: 9000+60x40 }
+      - { series: 'hypertide_archive_round_seconds{job="hypertide",node="a1"}', values: 600x40 }
+      - { series: 'hypertide_archive_lag_seconds{job="hypertide-no-archive"}', values: 0x40 }
+      - { series: 'hypertide_archive_round_seconds{job="hypertide-no-archive"}', values: 0x40 }
+    alert_rule_test: [{ alertname: HypertideArchiveLags, eval_time: 25m, exp_alerts: [] }]
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="HypertideArchiveLags",alertstate="firing"})', eval_time: 28m, exp_samples: [value: 1] }
+  - interval: 1m
+    input_series:
+      - { series: 'hypertide_archive_failing{job="hypertide"}', values: 0x9 1x20 }
+    alert_rule_test: [{ alertname: HypertideArchiveFails, eval_time: 19m, exp_alerts: [] }]
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="HypertideArchiveFails",alertstate="firing"})', eval_time: 22m, exp_samples: [value: 1] }

@@ -136,3 +136,18 @@ groups:
         annotations:
           summary: "the failure of one data node would break {{ $labels.table }}"
           description: Start or add a data node, or see docs/operating/replication.md.
+      - alert: HypertideArchiveLags
+        # An access node that is cut off has an old catalog, and reports too much.
+        expr: min by (job) (hypertide_archive_lag_seconds) > 2 * max by (job) (hypertide_archive_round_seconds) + 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the commits of the last {{ $value | humanizeDuration }} cannot be restored"
+          description: Check hypertide archive status, the speed of the store, and that all chunks can be read.
+      - alert: HypertideArchiveFails
+        expr: max by (job) (hypertide_archive_failing) == 1
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "the archive keeps failing"
+          description: hypertide archive status shows the error.

@@ -1,16 +1,16 @@
-// The first page: problems, rates, nodes and tables.
+// The first page: problems, rates, nodes, the archive and tables.
 
 import { poll, query } from '../api.js';
 import { findProblems } from '../attention.js';
 import { sparkline } from '../chart.js';
 import { badge, bar, button, card, empty, html, subline, table, update } from '../dom.js';
-import { byName, bytes, compact, count, number, quoted, tableName } from '../format.js';
+import { byName, bytes, compact, count, duration, number, quoted, tableName, timestamp } from '../format.js';
 import { monitor, watchMonitor } from '../monitor.js';
 import { openInEditor } from './sql.js';
 
 const SIZES_PAUSE_MS = 30_000;
 const TABLES_STEP = 25;
-const STATE_TONES = { up: 'good', down: 'bad', full: 'bad', joining: 'info' };
+const STATE_TONES = { up: 'good', down: 'bad', full: 'bad', joining: 'info', running: 'good', failing: 'bad', starting: 'info', restoring: 'info' };
 
 export const stateBadge = ({ state }) => badge(state, STATE_TONES[state] ?? 'warn');
 
@@ -48,6 +48,17 @@ function nodeCards({ nodes, leader }) {
         subline(`${bytes(node.bytes)} of rows · ${bytes(node.free_bytes)} free`),
       ])],
     ], of('data'), 'No data node has joined yet.')));
+}
+
+function archiveCard({ archive }) {
+  return card('Archive', archive && archive.state !== 'restoring' && `a round every ${duration(archive.every_ms)}`, table([
+    ['Location', ({ location, error }) => [location, error && subline(`Last error: ${error}`)], 'wide'],
+    ['State', stateBadge],
+    ['Restorable (UTC)', ({ range, gaps }) => [range?.map(timestamp).join(' to ') ?? '–', gaps > 0 && subline(count(gaps, 'earlier gap'))]],
+    ['Lag', (row) => (row.lag_ms === null ? '–' : duration(row.lag_ms)), 'number'],
+    ['Cold chunks', (row) => number(row.cold_chunks), 'number'],
+  ], archive ? [archive] : [],
+  ['The cluster has no archive. Begin a continuous backup with ', html('code', 'hypertide archive start'), '.']));
 }
 
 function tableList(tables, sizes) {
@@ -101,7 +112,8 @@ export function overviewPage(left) {
         html(`div.callout.${tone}`, html('strong', title), html('p', advice, ' ', command && html('code', command))))),
       html('div.tiles', rateTile('Rows written per second', 'rows'), rateTile('Statements per second', 'statements'),
         cluster && clusterTiles(cluster)),
-      cluster ? nodeCards(cluster) : card('Nodes', null, empty('Only superusers and members of pg_monitor see the nodes.')),
+      cluster ? [nodeCards(cluster), archiveCard(cluster)]
+        : card('Nodes', null, empty('Only superusers and members of pg_monitor see the nodes and the archive.')),
       card('Tables', sizes.error ? `Sizes are not current: ${sizes.error.message}` : count(tables.length, 'table'),
         tableList(shown, sizes.known),
         tables.length > limit && html('footer', `The ${limit} with the most chunks`, button('Show more', showMore))));

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { readFile } from 'node:fs/promises';
+import { readFile, rename } from 'node:fs/promises';
 import { request } from 'node:http';
 import { after, afterEach, before, test } from 'node:test';
 
@@ -132,6 +132,33 @@ test('the map zooms by keyboard, and shows a killed node and its return', async 
   await map.locator('.healthy').nth(2).waitFor();
 });
 
+test('the archive shows its range, cold chunks, failure and lag', async () => {
+  await visit(page, 'Overview');
+  await see(page, 'The cluster has no archive');
+  const folder = `${open.dir}/<b>archive`;
+  await open.run('archive', 'start', '--to', folder, '--every', '1s');
+  const archive = row('Archive', '<b>archive');
+  await see(archive, /^\d{4}-.* to \d{4}-/);
+  await open.sql("SELECT tier_chunk(c) FROM show_chunks('readings', older_than => '2026-03-02Z'::timestamptz) c");
+  await see(archive, /^1$/);
+  await visit(page, 'Chunks');
+  await page.getByRole('application').locator('.cold').nth(1).waitFor();
+  await see(row('Chunks in view', 'd1 (cold)'), 'healthy');
+  await visit(page, 'Overview');
+  await rename(folder, `${folder}.away`);
+  await open.sql("INSERT INTO readings VALUES ('2026-03-03 12:00Z')");
+  await see(page, 'The archive is failing');
+  await see(archive, 'Last error');
+  assert.equal(await page.locator('b').count(), 0);
+  const titles = await page.evaluate(async () => {
+    const { findProblems } = await import('/console/attention.js');
+    const report = await (await import('/console/api.js')).request('overview', {});
+    report.cluster.archive.lag_ms = 360_000;
+    return findProblems(report).map(({ title }) => title);
+  });
+  assert.ok(titles.includes('The archive lags by 6 min'));
+});
+
 test('the theme follows the system and the button', async () => {
   const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
   const light = await background();
@@ -173,6 +200,7 @@ test('a secured cluster applies its rules for logins and rights', async () => {
   await logIn(page, 'ann', 'right');
   await see(page, 'Only superusers and members of pg_monitor');
   await see(page, /^1 table$/);
+  assert.equal(await page.getByRole('region', { name: 'Archive' }).count(), 0);
   await runInEditor(page, 'SELECT * FROM hidden');
   await see(page, 'SQLSTATE 42501');
   const token = await tokenOf(page);

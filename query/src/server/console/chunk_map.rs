@@ -36,6 +36,8 @@ pub(super) struct MapWindow {
 enum ReplicaState {
     InSync,
     Compressed,
+    /// In sync, with its rows in the archive.
+    Cold,
     Joining,
     /// Out of the in-sync set.
     Behind,
@@ -53,6 +55,7 @@ enum ChunkHealth {
 
 /// Judges the chunks of one table. Without `monitors` it shows only the in-sync sets, like `timescaledb_information.chunks`.
 struct ChunkJudge<'a> {
+    catalog: &'a Catalog,
     nodes: BTreeMap<NodeId, &'a DataNode>,
     replicas_wanted: usize,
     monitors: bool,
@@ -66,6 +69,7 @@ pub(super) fn draw(catalog: &Catalog, rights: &Rights, window: &MapWindow) -> Re
     let starts = read_time(window.first.as_deref(), i64::MIN)?
         ..=read_time(window.last.as_deref(), i64::MAX)?;
     let judge = ChunkJudge {
+        catalog,
         nodes: catalog.data_nodes().map(|node| (node.id(), node)).collect(),
         replicas_wanted: catalog.replicas_wanted(table),
         monitors: may_monitor(rights),
@@ -101,7 +105,9 @@ fn read_time(text: Option<&str>, open_end: i64) -> Result<i64, Error> {
 
 impl ChunkJudge<'_> {
     fn replicas(&self, chunk: &Chunk) -> impl Iterator<Item = (&str, ReplicaState)> {
-        let whole = if chunk.compressed.is_some() {
+        let whole = if self.catalog.is_cold(chunk.id) {
+            ReplicaState::Cold
+        } else if chunk.compressed.is_some() {
             ReplicaState::Compressed
         } else {
             ReplicaState::InSync
@@ -121,7 +127,7 @@ impl ChunkJudge<'_> {
 
     fn health(&self, chunk: &Chunk) -> ChunkHealth {
         let readable =
-            self.replicas(chunk).filter(|(_, state)| *state <= ReplicaState::Compressed).count();
+            self.replicas(chunk).filter(|(_, state)| *state <= ReplicaState::Cold).count();
         if readable == 0 || chunk.state == ChunkState::Damaged {
             ChunkHealth::Unavailable
         } else if readable < self.replicas_wanted {

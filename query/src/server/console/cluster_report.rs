@@ -3,7 +3,7 @@
 use hypertide_engine::Engine;
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, Relation, Table},
+    catalog::{Archive, ArchivePhase, Catalog, Relation, Table},
 };
 use hypertide_proto::{
     ids::Rid,
@@ -23,7 +23,7 @@ pub(super) fn may_monitor(rights: &Rights) -> bool {
     rights.allows(Right::Monitor, Object::View("nodes"))
 }
 
-/// Returns the nodes, counters, tables and failing jobs.
+/// Returns the nodes, archive, counters, tables and failing jobs.
 pub(super) async fn overview(
     engine: &Engine,
     image: &Image,
@@ -33,7 +33,7 @@ pub(super) async fn overview(
     let catalog = &image.catalog;
     let cluster = async {
         may_monitor(rights).then_some(())?;
-        Some(describe_cluster(catalog, &engine.catalog.status().await))
+        Some(describe_cluster(image, &engine.catalog.status().await))
     };
     let waiter = LockWaiter::new(&engine.waits);
     let (cluster, survey) = tokio::join!(cluster, engine.waits.survey_statistics(&waiter));
@@ -54,7 +54,8 @@ pub(super) async fn overview(
     })
 }
 
-fn describe_cluster(catalog: &Catalog, status: &StatusReply) -> Value {
+fn describe_cluster(image: &Image, status: &StatusReply) -> Value {
+    let catalog = &image.catalog;
     let chunks = status.chunks.unwrap_or_default();
     let name_of = |rid: Rid| catalog.data_node(rid.node).map(|node| &node.name);
     let copy = |transfer: &Transfer| {
@@ -81,6 +82,27 @@ fn describe_cluster(catalog: &Catalog, status: &StatusReply) -> Value {
         },
         "unreplicated": { "count": status.unreplicated_table_count, "names": status.unreplicated_tables },
         "copies": status.transfers.iter().map(copy).collect::<Value>(),
+        "archive": catalog.archive().map(|archive| describe_archive(image, archive)),
+    })
+}
+
+fn describe_archive(image: &Image, archive: &Archive) -> Value {
+    let error = archive.error.as_ref().or(archive.chunk_error.as_ref());
+    let state = match archive.phase {
+        ArchivePhase::Restoring => "restoring",
+        _ if error.is_some() => "failing",
+        ArchivePhase::Starting => "starting",
+        ArchivePhase::Running => "running",
+    };
+    json!({
+        "location": archive.settings.location,
+        "state": state,
+        "range": archive.timeline.ranges.last().map(|ends| ends.map(|end| end.time_ms)),
+        "gaps": archive.timeline.ranges.len().saturating_sub(1),
+        "lag_ms": image.archive_lag().map(|lag| lag.as_secs_f64() * 1000.0),
+        "every_ms": archive.settings.every_ms,
+        "cold_chunks": image.catalog.cold_chunk_count(),
+        "error": error,
     })
 }
 
