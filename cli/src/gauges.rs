@@ -13,7 +13,7 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 /// Names and descriptions of the gauges.
-const GAUGES: [(&str, &str); 26] = [
+const GAUGES: [(&str, &str); 30] = [
     ("hypertide_program_version", "Newest cluster version that the program of this node supports"),
     ("hypertide_cluster_version", "Cluster version in the catalog"),
     ("hypertide_catalog_differs", "1 if the catalog of another access node differs from this one"),
@@ -31,6 +31,13 @@ const GAUGES: [(&str, &str); 26] = [
         "Chunks with several replicas in one zone, although another zone could take one",
     ),
     ("hypertide_chunks_joining", "Chunks with a replica that is joining"),
+    ("hypertide_chunks_cold", "Chunks whose rows have moved to the archive"),
+    ("hypertide_archive_lag_seconds", "Age of the newest restorable moment; 0 without an archive"),
+    ("hypertide_archive_round_seconds", "Time between two rounds of the archive; 0 without one"),
+    (
+        "hypertide_archive_failing",
+        "1 if the last round of the archive or its last work on a chunk failed",
+    ),
     ("hypertide_serving", "1 if the data node is ready to serve"),
     ("hypertide_replicas", "Chunk replicas on this data node"),
     ("hypertide_replicas_damaged", "Chunk replicas with corrupted data"),
@@ -53,7 +60,8 @@ const GAUGES: [(&str, &str); 26] = [
         "Time until the node's certificate or that of its CA expires; negative afterwards",
     ),
 ];
-const COUNTERS: [(&str, &str); 6] = [
+const COUNTERS: [(&str, &str); 7] = [
+    ("hypertide_archive_reads_total", "Requests to the archive for rows of cold chunks"),
     ("hypertide_cache_hits_total", "Segment blocks found in the cache"),
     ("hypertide_cache_misses_total", "Segment blocks read from disk"),
     ("hypertide_integrity_faults_total", "Corruptions found by checks and by the scrub"),
@@ -93,6 +101,15 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
     set("hypertide_chunks_under_replicated", chunks.under_replicated as f64);
     set("hypertide_chunks_unavailable", chunks.unavailable as f64);
     set("hypertide_chunks_joining", chunks.joining as f64);
+    let image = node.image();
+    let archive = image.catalog.archive();
+    set("hypertide_chunks_cold", image.catalog.cold_chunk_count() as f64);
+    set("hypertide_archive_lag_seconds", image.archive_lag().unwrap_or_default().as_secs_f64());
+    set(
+        "hypertide_archive_round_seconds",
+        archive.map_or(0.0, |own| own.settings.every_ms as f64 / 1000.0),
+    );
+    set("hypertide_archive_failing", archive.is_some_and(|own| own.last_error().is_some()).into());
 }
 
 /// Updates the gauge for the disk of an access node, which holds the Raft log and the rows of large transactions.
@@ -162,6 +179,7 @@ pub(crate) fn of_data(node: &DataNode, identity: Option<&Identity>) {
     set("hypertide_cache_bytes", cache.bytes as f64);
     set("hypertide_index_bytes", store.index_bytes() as f64);
     count("hypertide_cache_hits_total", cache.hits);
+    count("hypertide_archive_reads_total", store.cold_reads());
     count("hypertide_cache_misses_total", cache.misses);
     let integrity = store.integrity_stats();
     count("hypertide_integrity_faults_total", integrity.faults);

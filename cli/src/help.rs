@@ -9,9 +9,12 @@ const EXAMPLE: &str =
 
 /// Headings with their commands. All others come last.
 const GROUPS: [(&str, &[&str]); 3] = [
-    ("Commands for data", &["sql", "load", "import", "backup"]),
+    ("Commands for data", &["sql", "load", "import", "export", "backup"]),
     ("Commands that run nodes", &["dev", "cluster", "access", "data"]),
-    ("Commands for operators", &["init", "token", "cert", "node", "chunk", "rebalance", "catalog"]),
+    (
+        "Commands for operators",
+        &["init", "token", "cert", "node", "chunk", "rebalance", "archive", "catalog"],
+    ),
 ];
 
 /// Replaces the one list of subcommands, since clap knows no groups of them.

@@ -3,7 +3,7 @@
 //! - Servers: [`access`], [`data`] and [`dev`] run the nodes that [`serve`] sets up; [`mod@relay`] forwards calls to
 //!   data nodes for access nodes that cannot reach them.
 //! - [`cluster`] runs local clusters with one process per node.
-//! - For operators: [`node`], [`chunk`], [`rebalance`] and [`catalog`].
+//! - For operators: [`node`], [`chunk`], [`rebalance`], [`archive`] and [`catalog`].
 //! - [`credentials`] creates secured clusters, and admits new nodes to them.
 //!
 //! [`hypertide_shell`] has `sql`, and [`hypertide_tools`] the commands that move data. All connect through [`hypertide_client`].
@@ -12,6 +12,7 @@
 extern crate hypertide_client;
 
 mod access;
+mod archive;
 mod catalog;
 mod certificates;
 mod chunk;
@@ -37,7 +38,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use hypertide_client::{config::UsageError, output::is_broken_pipe};
-use hypertide_tools::{backup, bench, import, load};
+use hypertide_tools::{backup, bench, export, import, load};
 
 use crate::credentials::{issue, token};
 
@@ -86,12 +87,20 @@ enum Verb {
     /// Turn the rebalancing of chunks between data nodes on or off, and show its progress.
     #[command(subcommand)]
     Rebalance(rebalance::Verb),
+    /// Back up continuously to a folder or an S3 bucket, and restore any moment.
+    #[command(subcommand)]
+    Archive(archive::Verb),
     /// Run SQL: one command, a script, or a shell that answers as psql does.
     Sql(hypertide_shell::Args),
     /// Load CSV, JSON Lines or Parquet files into a table.
     Load(load::Args),
     /// Move a database in from PostgreSQL or TimescaleDB.
     Import(import::Args),
+    /// Write the rows of a table at one snapshot as Parquet files, to a directory or to S3.
+    ///
+    /// Each time slice of a hypertable becomes one file, without the generated columns. The list of files, `_manifest.json`,
+    /// is written last: an export without it is incomplete. `hypertide load --table NAME DIR/*.parquet` reads the rows back.
+    Export(export::Args),
     /// Back up the tables of a cluster at one snapshot, verify a backup, or restore it.
     #[command(subcommand)]
     Backup(backup::Verb),
@@ -135,10 +144,12 @@ impl Verb {
             Self::Cluster(verb) => cluster::run(verb).await,
             Self::Node(verb) => node::run(verb).await,
             Self::Chunk(verb) => chunk::run(verb).await,
+            Self::Archive(verb) => archive::run(verb).await,
             Self::Rebalance(verb) => rebalance::run(verb).await,
             Self::Sql(args) => hypertide_shell::run(args).await,
             Self::Load(args) => load::run(args).await,
             Self::Import(args) => import::run(args).await,
+            Self::Export(args) => export::run(args).await,
             Self::Backup(verb) => backup::run(verb).await,
             Self::Catalog(verb) => catalog::run(verb).await,
             Self::Bench(verb) => bench::run(verb).await,

@@ -12,11 +12,12 @@ use std::{
 /// Maximum lines of code in a file; inline tests do not count.
 const FILE_LINES_MAX: usize = 800;
 
-/// Crates of the workspace, each with those that it must not depend on although Cargo would allow it. `*` stands for all but `proto`.
-const CRATES: [(&str, &[&str]); 17] = [
+/// Crates of the workspace, each with those that it must not depend on although Cargo would allow it. `*` stands for all but `proto` and `archive`.
+const CRATES: [(&str, &[&str]); 18] = [
     ("proto", &["*"]),
     ("meta", &["*"]),
     ("storage", &["*"]),
+    ("storage/archive", &["*"]),
     ("jepsen", &["*"]),
     ("query/syntax", &["*"]),
     ("query/sql", &["meta", "storage"]),
@@ -255,7 +256,7 @@ fn import_faults(member: &str, manifest: &str) -> Vec<String> {
     let mut faults = Vec::new();
     for name in dependencies(manifest) {
         if let Some(own) = name.strip_prefix("hypertide-")
-            && (banned.contains(&own) || (*banned == ["*"] && own != "proto"))
+            && (banned.contains(&own) || (*banned == ["*"] && !["proto", "archive"].contains(&own)))
         {
             faults.push(format!("{member} may not depend on {own}"));
         }

@@ -259,7 +259,11 @@ impl Fleet {
 
     /// Returns the size that a disk has reported for its replica of the chunk.
     pub(crate) fn replica_bytes(&self, rid: Rid, chunk: ChunkId) -> Option<u64> {
-        self.with_heard(rid, |heard| heard.chunks.get(&chunk).map(|at| at.bytes + at.recent_bytes))?
+        self.seen_replica(rid, chunk).map(|at| at.bytes + at.recent_bytes)
+    }
+
+    pub(crate) fn seen_replica(&self, rid: Rid, chunk: ChunkId) -> Option<SeenChunk> {
+        self.with_heard(rid, |heard| heard.chunks.get(&chunk).copied())?
     }
 
     /// Returns the background tasks that fail on a disk.
@@ -430,8 +434,18 @@ pub(crate) fn seen_chunk(progress: &ChunkProgress) -> SeenChunk {
         .compression
         .as_ref()
         .map(|of| SeenCompression { csn: Csn(of.csn), bytes: (of.before_bytes, of.after_bytes) });
-    let ChunkProgress { applied_csn, bytes, recent_bytes, recent_rows, rows, .. } = *progress;
-    SeenChunk { csn: Csn(applied_csn), chain, bytes, recent_bytes, recent_rows, rows, compression }
+    let ChunkProgress { applied_csn, bytes, recent_bytes, recent_rows, rows, cold_line, .. } =
+        *progress;
+    SeenChunk {
+        csn: Csn(applied_csn),
+        chain,
+        bytes,
+        recent_bytes,
+        recent_rows,
+        rows,
+        compression,
+        cold_line,
+    }
 }
 
 #[cfg(test)]

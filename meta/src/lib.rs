@@ -15,6 +15,7 @@
 //! - `upgrade` raises the cluster version. `divergence` compares the catalogs of the access nodes.
 //! - `enroll` issues the certificates of nodes. `session_peers` carries questions about SQL sessions.
 //! - [`reconcile`] runs on the leader, and repairs, moves and balances replicas.
+//! - `archive` also runs there, and has the data nodes copy their changes to an object store.
 //! - `rpc` serves all of this over gRPC. [`init_cluster`] forms a Raft group out of empty nodes; `members` adds and
 //!   removes access nodes.
 //! - `definitions` sends a copy of the table definitions to the data nodes. If a majority of the access nodes is lost
@@ -31,6 +32,7 @@
 //! This crate knows nothing of SQL or of rows, and makes no decision that two nodes could make differently.
 
 mod abandoned;
+mod archive;
 mod barrier;
 pub mod catalog;
 mod commit;
@@ -60,6 +62,7 @@ mod session_peers;
 mod status;
 mod upgrade;
 
+pub use archive::{ArchiveReader, ArchivedDrop};
 pub use config::{Config, Tuning};
 pub use error::Error;
 pub use init::{cluster_of, init_cluster};

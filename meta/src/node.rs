@@ -428,6 +428,9 @@ impl MetaNode {
         self.spawn(crate::majority::watch(Arc::downgrade(self)));
         self.spawn(crate::upgrade::keep_raising(Arc::downgrade(self)));
         self.spawn(crate::divergence::keep_comparing(Arc::downgrade(self)));
+        let stores = Arc::new(hypertide_archive::StoreCache::new(&self.config.dir));
+        self.spawn(crate::archive::keep_archiving(Arc::downgrade(self), stores));
+        self.spawn(crate::archive::keep_tending(Arc::downgrade(self)));
         self.spawn(crate::relays::follow(Arc::downgrade(self)));
         Ok(())
     }

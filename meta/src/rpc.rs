@@ -261,6 +261,8 @@ impl MetaService {
             leader: leader.unwrap_or(AccessId(0)).0,
             dropped: dropped.into_iter().map(|chunk| chunk.0).collect(),
             dropped_csn: dropped_csn.0,
+            is_leader: member.leader.here(),
+            archive_lease: image.catalog.archive_lease().map(|csn| csn.0),
             // They are at least as new as the drops.
             definitions: self.definitions(member, &self.node.image(), held),
             revoked: (!is_informed).then(|| revocations(&image.catalog)),

@@ -41,8 +41,10 @@ impl ClusterVersion {
     pub const SAFE_DEFAULTS: Self = Self(8);
     /// Zones, buckets that outlast changes of nodes, ordinary tables on some nodes, and access nodes without a vote.
     pub const MANY_NODES: Self = Self(9);
+    /// The archive, cold chunks, and a rate for repairs.
+    pub const ARCHIVE: Self = Self(10);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::MANY_NODES;
+    pub const CURRENT: Self = Self::ARCHIVE;
 
     /// Returns the version after this one.
     #[must_use]

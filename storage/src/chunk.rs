@@ -161,6 +161,7 @@ pub(crate) struct Stored {
     /// Cost of the deletes whose rows are still in the segments.
     pub(crate) deletes: u64,
     pub(crate) compressed: Option<Compressed>,
+    pub(crate) cold: crate::tables::ColdPart,
 }
 
 #[derive(Debug, Default)]

@@ -124,6 +124,12 @@ pub enum Error {
     Rpc(#[from] RpcError),
 }
 
+impl From<hypertide_archive::Error> for Error {
+    fn from(error: hypertide_archive::Error) -> Self {
+        Self::Rpc(error.into())
+    }
+}
+
 impl From<Error> for RpcError {
     fn from(error: Error) -> Self {
         let code = match &error {

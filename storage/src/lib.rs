@@ -49,6 +49,7 @@ pub use scan::{
     SampleShares, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, TextFilter, Top,
     with_wanted_members,
 };
+pub use store::transfer::LineTip;
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,
     cache::CacheStats,

@@ -144,6 +144,8 @@ impl DataNode {
             action: format!("open data directory {dir}"),
             cause: error.into(),
         })??;
+        // Until the first answer to a heartbeat, the archive may need everything.
+        store.archive().set_lease(Some(hypertide_proto::ids::Csn(0)));
         let identity = store.identity();
         if let Some(member) = &identity.member
             && !name.is_empty()

@@ -17,6 +17,7 @@ use hypertide_proto::{
         types,
     },
 };
+use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, service::Routes};
 
@@ -28,6 +29,7 @@ use crate::{
     tables::Point,
 };
 
+mod archive_requests;
 mod claim_requests;
 mod key_requests;
 pub(crate) mod pieces;
@@ -41,7 +43,9 @@ const DECISION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Returns the services of a node.
 pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
-    let service = Arc::new(Service { node });
+    let [round_slots, chunk_slots] =
+        [3, 1].map(|more| Arc::new(Semaphore::new(more + node.store().workers())));
+    let service = Arc::new(Service { node, round_slots, chunk_slots });
     let server = StorageServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -53,6 +57,9 @@ pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
 
 struct Service {
     node: Arc<DataNode>,
+    /// Limits for the work of the archive: that for which a round waits, and the rest.
+    round_slots: Arc<Semaphore>,
+    chunk_slots: Arc<Semaphore>,
 }
 
 impl Service {
@@ -379,6 +386,16 @@ impl Storage for Service {
         }))
     }
 
+    async fn archive(
+        &self,
+        request: Request<messages::ArchiveRequest>,
+    ) -> Result<Response<messages::ArchiveReply>, Status> {
+        let request = request.into_inner();
+        let member = self.member(&request.cluster)?;
+        self.addressed(&member, request.rid)?;
+        Ok(Response::new(self.serve_archive(member.cluster, request).await?))
+    }
+
     type FetchStream = ReceiverStream<Result<messages::FetchPiece, Status>>;
 
     async fn fetch(
@@ -441,6 +458,7 @@ fn fault(fault: Fault) -> messages::Fault {
 fn catch_up(request: messages::CatchUpRequest) -> Result<CatchUp, RpcError> {
     let limit = Some(request.deadline_ms).filter(|limit| *limit > 0);
     Ok(CatchUp {
+        cold_lines: request.cold_lines,
         spec: spec(required(request.spec, "spec")?),
         epoch: Epoch(request.epoch),
         source: (request.source, required(request.source_rid, "source_rid")?.into()),

@@ -49,6 +49,7 @@ pub(crate) mod block_reader;
 pub(crate) mod cache;
 pub(crate) mod check;
 mod claims;
+mod cold;
 mod config;
 pub(crate) mod contain;
 pub(crate) mod directory_format;

@@ -14,6 +14,7 @@
 //! | `chunks/<id>.redb` | `extents` | segment, extent | column blocks | flush, merge | scan |
 //! | `chunks/<id>.redb` | `commits` | first commit of the row | [`HistoryRow`] | flush | replica transfer |
 //! | `chunks/<id>.redb` | `deletes` | first commit of the row | [`DeleteRun`] | flush, purge | opening of the file |
+//! | `chunks/<id>.redb` | `cold` | segment | the place of its extents in the archive | tiering | scan |
 //!
 //! Keys are big-endian numbers side by side, so that they sort in numeric order. Every value is framed: the xxh3-128
 //! hash of key and body (16 bytes, big-endian), then the body. redb verifies no checksums on read; the frame detects
@@ -57,6 +58,7 @@ pub(crate) const DECISIONS: Definition = TableDefinition::new("decisions");
 pub(crate) const HEADER: Definition = TableDefinition::new("header");
 pub(crate) const HEADER_KEY: &[u8] = b"header";
 pub(crate) const SEGMENTS: Definition = TableDefinition::new("segments");
+pub(crate) const COLD: Definition = TableDefinition::new("cold");
 pub(crate) const EXTENTS: Definition = TableDefinition::new("extents");
 pub(crate) const COMMITS: Definition = TableDefinition::new("commits");
 pub(crate) const DELETES: Definition = TableDefinition::new("deletes");
@@ -144,6 +146,25 @@ pub(crate) struct Manifest {
     pub(crate) deletes: u64,
     /// Statistics of the compressed part; `None` if the chunk is not compressed.
     pub(crate) compressed: Option<Compressed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cold: Option<ColdPart>,
+}
+
+impl Manifest {
+    pub(crate) fn is_cold(&self, segment: u64) -> bool {
+        self.cold.is_some_and(|cold| segment < cold.below)
+    }
+}
+
+/// The segments of a file whose extents are in the archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ColdPart {
+    /// The line that has them.
+    pub(crate) line: u64,
+    /// They have the numbers below this one.
+    pub(crate) below: u64,
+    /// Their share of [`Manifest::bytes`].
+    pub(crate) bytes: u64,
 }
 
 /// Result of a chunk's compression.

@@ -55,7 +55,7 @@ mod place_scope;
 mod run;
 
 pub(crate) use self::{
-    deletes::Deletes, log::DeleteLog, place_scope::ScopedPlaces, run::DeleteRun,
+    deletes::Deletes, list::Blob, log::DeleteLog, place_scope::ScopedPlaces, run::DeleteRun,
 };
 pub use self::{list::Listed, place_scope::PlaceScope};
 

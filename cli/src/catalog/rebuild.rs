@@ -194,6 +194,7 @@ fn node_remains(remains: &Remains) -> anyhow::Result<NodeRemains> {
             chain: report.chain,
             rows: replica.rows,
             damaged: replica.damaged,
+            cold_line: Some(report.cold_line).filter(|line| *line != 0),
             compressed: compressed.then_some((
                 report.compressed_csn,
                 report.before_bytes,
@@ -237,6 +238,13 @@ fn tell(rebuilt: &Rebuilt, undecided: usize) {
     );
     for finding in &rebuilt.findings {
         say!("{finding}");
+    }
+    say!("the new catalog has no archive");
+    if let cold @ 1.. = catalog.cold_chunk_count() {
+        say!(
+            "the old archive has the only rows of {}: keep it until a new one has taken them over",
+            count(cold as u64, "cold chunk")
+        );
     }
     if undecided > 0 {
         say!("{undecided} transactions with an unknown outcome are rolled back");

@@ -172,6 +172,7 @@ impl Local {
         let dir = make_dir(&self.dir.join(&launch.name))?;
         provide_certificate(&self.dir, &launch.name)
             .with_context(|| format!("create the certificate of {}", launch.name))?;
+        crate::archive::provide_credentials(&self.dir, &launch.name)?;
         let log = File::options().create(true).append(true).open(dir.join(LOG_NAME));
         let log = log.with_context(|| format!("open the log of {}", launch.name))?;
         let binary = std::env::current_exe().context("find this binary")?;

@@ -8,7 +8,7 @@
 mod local;
 mod plan;
 mod signal;
-mod start;
+pub(crate) mod start;
 mod wait;
 
 use std::path::PathBuf;

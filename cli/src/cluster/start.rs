@@ -27,6 +27,8 @@ use crate::{
     node,
 };
 
+/// Greatest number of data nodes that a start launches.
+pub(crate) const DATA_MAX: u16 = 64;
 /// Time limit for the start of a cluster or a node.
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// Time that a node has to stop in a restart, before it is killed.
@@ -39,29 +41,33 @@ const STRANGER_LIMIT: Duration = Duration::from_secs(2);
 pub(crate) struct Args {
     /// Number of access nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
-    access: Option<u16>,
+    pub(crate) access: Option<u16>,
     /// Number of data nodes [default: 3].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
-    data: Option<u16>,
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(DATA_MAX)))]
+    pub(crate) data: Option<u16>,
     /// Zones that the data nodes get in turn, comma-separated. They keep them; a running node changes its zone at its next start.
     #[arg(long, value_name = "ZONE,...", value_delimiter = ',')]
-    zones: Vec<String>,
+    pub(crate) zones: Vec<String>,
     /// Directory of the cluster; created if it does not exist.
     #[arg(long, env = "HYPERTIDE_DIR")]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// PostgreSQL port of the first access node. Flight SQL uses this port + 10, internal gRPC + 20 and HTTP + 40; each
     /// further node uses the next port. With 0, a new cluster gets free ports. A stopped cluster keeps its ports, or moves
     /// to the ports given here [default: 5440 for a new cluster].
     #[arg(long, env = "HYPERTIDE_BASE_PORT")]
-    base_port: Option<u16>,
+    pub(crate) base_port: Option<u16>,
     /// Make a new cluster a secured one: connections are encrypted, and clients log in. The directory then has ca.crt and
     /// the password of role hypertide. A secured cluster stays secured, also without this option.
     #[arg(long)]
-    secure: bool,
+    pub(crate) secure: bool,
 }
 
 /// Starts all nodes of the cluster that are not running.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
+    announce(&start_nodes(args).await?)
+}
+
+pub(crate) async fn start_nodes(args: Args) -> anyhow::Result<Local> {
     let local = Local::open_or_make(&args.dir)?;
     let known = local.nodes()?;
     let wanted = Wanted { access: args.access, data: args.data, base_port: args.base_port };
@@ -91,7 +97,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             return Err(error);
         }
     }
-    announce(&local)
+    Ok(local)
 }
 
 /// Refuses to move nodes that are running.
@@ -272,7 +278,7 @@ async fn start_one(local: &Local, launch: &Launch) -> anyhow::Result<()> {
 }
 
 /// Prints the size of the cluster and how to connect to it.
-fn announce(local: &Local) -> anyhow::Result<()> {
+pub(crate) fn announce(local: &Local) -> anyhow::Result<()> {
     let nodes = local.nodes()?;
     let count = |role| nodes.iter().filter(|node| node.role == role).count();
     let (access, data) = (count(Role::Access), count(Role::Data));

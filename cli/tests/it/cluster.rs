@@ -91,9 +91,13 @@ impl Cluster {
         Self::start_with(command, access, data, &[])
     }
 
+    /// Creates the directory for a cluster that another command starts.
+    pub(crate) fn empty() -> Self {
+        Self { dir: tempfile::tempdir().expect("a temporary directory") }
+    }
+
     fn start_with(mut command: Command, access: u16, data: u16, options: &[&str]) -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let cluster = Self { dir };
+        let cluster = Self::empty();
         let (access, data) = (access.to_string(), data.to_string());
         let sizes = ["--access", &access, "--data", &data, "--base-port", "0"];
         command.args(["cluster", "start", "--dir", cluster.dir_argument()]);

@@ -3,6 +3,7 @@
 #![allow(clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
 mod adopt;
+mod archive;
 mod backup;
 mod changes;
 mod cluster;
@@ -14,6 +15,7 @@ mod databases;
 mod disk_watchdog;
 mod dumps;
 mod enums_and_keys;
+mod exporting;
 mod failover;
 mod foreign_keys;
 mod importing;

@@ -28,7 +28,7 @@ fn metric(cluster: &Cluster, node: &str, name: &str) -> u64 {
         .sum()
 }
 
-async fn wait_for_answer(client: &Client, sql: &str, expected: &str) {
+pub(crate) async fn wait_for_answer(client: &Client, sql: &str, expected: &str) {
     let deadline = Instant::now() + LIMIT;
     while format_answer(client, sql).await != expected {
         assert!(Instant::now() < deadline, "{sql}: {}", format_answer(client, sql).await);

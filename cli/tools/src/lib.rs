@@ -1,4 +1,4 @@
-//! The commands that move data in and out of a cluster: [`load`], [`import`], [`backup`] and [`mod@bench`].
+//! The commands that move data in and out of a cluster: [`load`], [`import`], [`export`], [`backup`] and [`mod@bench`].
 
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
@@ -7,5 +7,6 @@ extern crate hypertide_client;
 
 pub mod backup;
 pub mod bench;
+pub mod export;
 pub mod import;
 pub mod load;

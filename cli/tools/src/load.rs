@@ -48,10 +48,11 @@ use self::{
     options::ReadOptions,
     plan::LoadPlan,
     sender::CopySender,
-    table::LoadTable,
     values::time::DayOrder,
 };
-pub(crate) use self::{error_place::server_message, input::source::Source, sender::in_words};
+pub(crate) use self::{
+    error_place::server_message, input::source::Source, sender::in_words, table::LoadTable,
+};
 
 /// Time for which a load with `--batch` waits for the start of a slow stream, before it decides by what it has.
 const STREAM_PATIENCE: Duration = Duration::from_secs(2);

@@ -211,6 +211,7 @@ impl Catalog {
             Command::InScope { scope, command } => {
                 self.run_in_scope(*scope, |catalog| catalog.run(command, step))
             }
+            Command::ChangeArchive(change) => self.change_archive(change, step),
             Command::ChangeLocks(change) => self.change_locks(change, step),
             Command::RaiseVersion { to } => Ok(self.raise_version(*to, step)),
         }

@@ -20,10 +20,11 @@ pub use self::{
     properties::ValueEffect,
 };
 use super::{
-    AccessChange, Block, BucketMove, CatalogScope, Compression, DatabaseChange, Detach, Digest,
-    DimensionChange, DiskState, Health, Held, IdCounts, JobCall, JobChange, LockChange,
-    ObjectChange, Order, Policy, Privilege, Rebalancing, RelationChange, RevocationTarget,
-    RoleChange, RunReport, Schedule, SequenceMove, StagedCommit, TableChange, Verifier,
+    AccessChange, ArchiveChange, Block, BucketMove, CatalogScope, Compression, DatabaseChange,
+    Detach, Digest, DimensionChange, DiskState, Health, Held, IdCounts, JobCall, JobChange,
+    LockChange, ObjectChange, Order, Policy, Privilege, Rebalancing, RelationChange,
+    RevocationTarget, RoleChange, RunReport, Schedule, SequenceMove, StagedCommit, TableChange,
+    Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -522,6 +523,8 @@ pub enum Command {
     },
     /// Changes the lock table.
     ChangeLocks(LockChange),
+    /// Changes the archive.
+    ChangeArchive(Box<ArchiveChange>),
     /// Changes a database or a temporary schema.
     ChangeDatabase(Box<DatabaseChange>),
     /// Applies a command in another scope than the default one.

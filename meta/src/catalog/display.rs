@@ -28,6 +28,7 @@ impl fmt::Display for Command {
             Self::TruncateTables { tables } => write!(f, "truncate tables {}", list(tables)),
             Self::ChangeDatabase(change) => change.fmt(f),
             Self::InScope { scope, command } => write!(f, "{command} in {}", scope.database),
+            Self::ChangeArchive(change) => change.fmt(f),
             Self::ChangeLocks(change) => change.fmt(f),
             Self::ChangeObject(change) => change.fmt(f),
             Self::ChangeRelation(change) => change.fmt(f),

@@ -261,6 +261,7 @@ impl Catalog {
         let Some(chunk) = self.chunks.remove(&id) else { return };
         step.changes.touch(RowKey::Chunk(id));
         self.index.remove_chunk(&chunk);
+        self.archive_drop(&chunk, step);
         self.release(id, chunk.last_csn);
         self.mark_key_removal(chunk.table, KeyClasses::ALL, step);
         if self.tails.remove(&id).is_some() {

@@ -16,6 +16,7 @@
 
 mod accounts;
 mod apply;
+mod archive;
 mod caggs;
 mod check;
 mod clock;
@@ -46,6 +47,10 @@ pub use accounts::{
     revocation::RevocationTarget,
     role::{Privilege, Role, RoleChange, RoleFlag, RoleId, SUPERUSER, Verifier},
     token::{Digest, Token},
+};
+pub use archive::{
+    ARCHIVE_PATIENCE_MS, Archive, ArchiveChange, ArchivePhase, ArchiveReport, ArchiveSettings,
+    Checkpoint, Cut, DroppedChunk, DueUpload, Layer, Line, Moment, RestoreTerms, Tiering, Timeline,
 };
 pub use caggs::{
     BucketRead, Cagg, CaggAmendment, CaggChange, CaggHistory, CaggView, Coverage, DropSurvey, Fold,

@@ -63,6 +63,8 @@ pub struct ReplicaRemains {
     pub damaged: bool,
     /// Compression state: the last compressed commit, and the size in bytes before and after.
     pub compressed: Option<(Csn, u64, u64)>,
+    /// The line of an archive from which it reads.
+    pub cold_line: Option<u64>,
 }
 
 /// The catalog found in the directory of a remaining access node.
@@ -232,6 +234,12 @@ pub fn rebuild(
                 let shown = full_name(catalog.tables.get(&chunk.table), &chunk.name);
                 findings.push(Finding::Short(shown, chunk.last_csn, before.last_csn));
             }
+        }
+        if let line @ Some(_) = replicas.iter().find_map(|(_, replica)| replica.cold_line) {
+            catalog.tierings.insert(
+                *id,
+                super::Tiering { up_to: Some(chunk.last_csn), line, asked_ms: terms.now_ms },
+            );
         }
         number_after(&mut catalog, &chunk);
         let applied = chunk.in_sync.iter().map(|rid| (*rid, chunk.last_csn)).collect();

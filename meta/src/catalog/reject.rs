@@ -307,4 +307,7 @@ pub enum Reject {
     /// The token cannot be added, or is not valid.
     #[error("{0}")]
     Token(String),
+    /// The state of the archive does not allow the change.
+    #[error("{0}")]
+    Archive(String),
 }

@@ -12,6 +12,7 @@ use super::{
     AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey,
     LockQueue, Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
     accounts::{grants::ObjectGrants, login_settings::LoginSettings},
+    archive::{Archive, DroppedChunk, Line, Tiering},
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
     objects::{
@@ -216,4 +217,12 @@ catalog_rows! {
     32 => LoginSettings(target: Digest), login_settings: LoginSettings, Whole;
     /// Functions and procedures that users have defined.
     33 => Routine(id: TableId), routines: Routine, Whole;
+    /// The archive; at most one.
+    34 => Archive(id: u64), archives: Archive, Omitted;
+    /// The copies of each chunk in the archive.
+    35 => Line(chunk: ChunkId, id: u64), lines: Line, Omitted;
+    /// Dropped chunks whose last commits the archive lacks.
+    36 => Dropped(chunk: ChunkId), dropped_chunks: DroppedChunk, Omitted;
+    /// Chunks that are cold, or on their way there or back.
+    37 => Tiering(chunk: ChunkId), tierings: Tiering, Omitted;
 }

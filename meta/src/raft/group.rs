@@ -27,6 +27,7 @@ use super::{
     directory::{DirectoryMarks, Formed},
     disk_watchdog::DiskWatchdog,
     log_file::LogFile,
+    log_reader::LogReader,
     log_store::LogStore,
     network::Peers,
     quorum_read::{LogEnd, PairRead, QuorumRead},
@@ -134,7 +135,8 @@ impl Group {
             configured: Arc::new(peers.into_iter().map(|(id, rpc)| (id, rpc.into())).collect()),
         };
         let marks = Arc::new(DirectoryMarks::new(&dir, id));
-        let opening = tokio::task::spawn_blocking(move || StateMachine::open(&dir, images));
+        let own_dir = dir.clone();
+        let opening = tokio::task::spawn_blocking(move || StateMachine::open(&own_dir, images));
         let machine = opening.await.map_err(|error| storage(&error))?;
         let machine = machine.map_err(|error| match error.downcast::<Error>() {
             // The directory is in use by another process; the disk works.
@@ -151,7 +153,7 @@ impl Group {
         let last_at_start = log.get_log_state().await.map_err(|error| storage(&error))?.last_log_id;
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
-        tokio::spawn(snapshot_policy::keep_taking(raft.clone(), peers.images.clone(), tuning));
+        tokio::spawn(snapshot_policy::keep_taking(raft.clone(), peers.images.clone(), dir, tuning));
         Ok(Self {
             id,
             formed,
@@ -165,6 +167,10 @@ impl Group {
             comparison_points,
             open,
         })
+    }
+
+    pub(crate) fn log_reader(&self) -> LogReader {
+        LogReader(Weak::clone(&self.log_file))
     }
 
     /// Writes the initial membership, unless the log already has one or the node joined an existing group.
@@ -456,8 +462,9 @@ fn raft_config(cluster: ClusterId, tuning: &Tuning) -> Result<Config, Box<openra
         election_timeout_min: tuning.heartbeat_ms * 3,
         election_timeout_max: tuning.heartbeat_ms * 9 / 2,
         max_payload_entries: 64,
+        // See `snapshot_policy.rs`.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: tuning.kept_entries,
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: tuning.snapshot_entries + tuning.snapshot_entries / 4,
         install_snapshot_timeout: 60_000,
         ..Config::default()

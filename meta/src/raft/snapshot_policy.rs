@@ -1,11 +1,19 @@
-//! The rule for taking raft snapshots. One costs a pass over all rows, so a large catalog takes them less often.
+//! The rules for taking raft snapshots and purging the log. A snapshot costs a pass over all rows, so a large catalog takes them less
+//! often. Entries that the archive lacks stay as long as the disk has room.
 
-use std::sync::Arc;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
 use super::types::TypeConfig;
 use crate::node::Image;
+
+/// Free disk space below which the log is purged without regard to the archive, in bytes.
+const ARCHIVE_RESERVE_BYTES: u64 = 2 << 30;
 
 /// Returns the number of log entries between two passes over a catalog with so many chunks: `least`, doubled until there is an
 /// entry for each chunk.
@@ -13,27 +21,42 @@ pub(crate) fn entries_between_passes(least: u64, chunks: usize) -> u64 {
     least * (chunks as u64).div_ceil(least).next_power_of_two()
 }
 
-/// Background task: requests the raft snapshots, until Raft stops.
+/// Background task: requests raft snapshots and purges, until Raft stops.
 pub(super) async fn keep_taking(
     raft: openraft::Raft<TypeConfig>,
     images: watch::Receiver<Arc<Image>>,
+    dir: PathBuf,
     tuning: crate::Tuning,
 ) {
     let metrics = raft.data_metrics();
     while metrics.has_changed().is_ok() {
-        let taken = metrics.borrow().snapshot.map_or(0, |id| id.index);
-        let is_due = {
-            let image = images.borrow();
-            image.applied
-                >= taken
-                    + entries_between_passes(tuning.snapshot_entries, image.catalog.chunks.len())
+        let (taken, purged) = {
+            let now = metrics.borrow();
+            (now.snapshot.map_or(0, |id| id.index), now.purged.map_or(0, |id| id.index))
         };
-        // Raft ignores the request while it builds one.
-        if is_due && raft.trigger().snapshot().await.is_err() {
+        let image = Arc::clone(&images.borrow());
+        let is_due = image.applied
+            >= taken + entries_between_passes(tuning.snapshot_entries, image.catalog.chunks.len());
+        let needless = taken.saturating_sub(tuning.kept_entries);
+        let needless = image
+            .catalog
+            .archived_log_end()
+            .filter(|end| *end < needless && has_room(&dir))
+            .unwrap_or(needless);
+        // Raft ignores a request that it is already serving.
+        if (is_due && raft.trigger().snapshot().await.is_err())
+            || (purged < needless && raft.trigger().purge_log(needless).await.is_err())
+        {
             return;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(tuning.heartbeat_ms)).await;
+        tokio::time::sleep(Duration::from_millis(tuning.heartbeat_ms)).await;
     }
+}
+
+fn has_room(dir: &Path) -> bool {
+    nix::sys::statvfs::statvfs(dir).is_ok_and(|disk| {
+        disk.blocks_available().saturating_mul(disk.fragment_size()) >= ARCHIVE_RESERVE_BYTES
+    })
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use super::{
     },
 };
 use crate::{
-    catalog::{Catalog, Changes, LeaderTime},
+    catalog::{Catalog, Changes},
     divergence::ComparisonPoints,
     node::{Answer, Image},
 };
@@ -215,7 +215,7 @@ impl Machine {
                     let changes = &mut self.changes;
                     let time_before_ms = self.catalog.time_ms();
                     let answers =
-                        apply_proposal(&mut self.catalog, entry.log_id, &proposal, changes);
+                        apply_proposal(&mut self.catalog, entry.log_id.index, &proposal, changes);
                     points.note_entry(
                         entry.log_id.index,
                         &proposal.commands,
@@ -236,17 +236,17 @@ impl Machine {
 }
 
 /// Applies the commands of a log entry, and returns their answers.
-pub(super) fn apply_proposal(
+pub(crate) fn apply_proposal(
     catalog: &mut Catalog,
-    at: LogId,
+    index: u64,
     proposal: &Proposal,
     changes: &mut Changes,
 ) -> Vec<Answer> {
-    let time = LeaderTime { clock_ms: proposal.time_ms, log_ms: proposal.log_ms };
+    let time = proposal.time();
     let commands = (0..).zip(&proposal.commands);
     commands
         .map(|(position, command)| {
-            catalog.apply_at(command, Csn::at(at.index, position), time, changes)
+            catalog.apply_at(command, Csn::at(index, position), time, changes)
         })
         .collect()
 }

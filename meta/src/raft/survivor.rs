@@ -51,7 +51,7 @@ pub fn survivor(dir: &Path) -> Result<(ClusterId, CatalogRemains), Error> {
             index = entry.log_id.index;
             let EntryPayload::Normal(proposal) = entry.payload else { continue };
             // The catalog refuses the same commands as before.
-            apply_proposal(&mut catalog, entry.log_id, &proposal, &mut Changes::default());
+            apply_proposal(&mut catalog, index, &proposal, &mut Changes::default());
         }
     }
 }

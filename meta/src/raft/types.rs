@@ -10,7 +10,10 @@ use openraft::{BasicNode, EntryPayload, declare_raft_types};
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::SnapshotFile;
-use crate::{catalog::Command, node::Answer};
+use crate::{
+    catalog::{Command, LeaderTime},
+    node::Answer,
+};
 
 declare_raft_types!(
     /// The type configuration of the Raft group.
@@ -46,6 +49,10 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
+    pub(crate) const fn time(&self) -> LeaderTime {
+        LeaderTime { clock_ms: self.time_ms, log_ms: self.log_ms }
+    }
+
     /// Returns the newest cluster version to which one of its commands raises the cluster.
     pub(super) fn raised_version(&self) -> Option<ClusterVersion> {
         let raised = self.commands.iter().filter_map(|command| match command {

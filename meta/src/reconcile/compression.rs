@@ -57,7 +57,7 @@ fn seen_replicas(scene: &Scene<'_>, chunk: &Chunk) -> Vec<(Rid, Option<SeenChunk
 }
 
 fn needs_rewrite(asked: Asked, seen: Option<SeenChunk>) -> bool {
-    seen.is_some_and(|seen| !follows(asked, seen.compression))
+    seen.is_some_and(|seen| !seen.follows(asked))
 }
 
 /// Returns the replica as its node reported it, if the node serves and the replica is intact.
@@ -67,11 +67,13 @@ fn seen(scene: &Scene<'_>, chunk: &Chunk, rid: Rid) -> Option<SeenChunk> {
     node.chunks.get(&chunk.id).filter(|_| !node.damaged.contains(&chunk.id)).copied()
 }
 
-/// Returns true if the compression of a replica matches the request.
-fn follows(asked: Asked, seen: Option<SeenCompression>) -> bool {
-    match (asked.up_to, seen) {
-        (None, seen) => seen.is_none(),
-        (Some(csn), seen) => seen.is_some_and(|seen| seen.csn >= csn),
+impl SeenChunk {
+    /// Returns true if its compression matches the request.
+    pub(crate) fn follows(&self, asked: Asked) -> bool {
+        match (asked.up_to, self.compression) {
+            (None, seen) => seen.is_none(),
+            (Some(csn), seen) => seen.is_some_and(|seen| seen.csn >= csn),
+        }
     }
 }
 

@@ -17,7 +17,7 @@ mod long_call;
 pub mod plan;
 mod progress;
 mod rebalance;
-mod replica_copy;
+pub(crate) mod replica_copy;
 mod rewrite;
 pub(crate) mod run;
 pub mod standing;

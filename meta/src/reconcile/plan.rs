@@ -81,6 +81,8 @@ pub struct SeenChunk {
     pub rows: u64,
     /// Compression state; `None` if nothing is compressed.
     pub compression: Option<SeenCompression>,
+    /// The line of the archive from which it reads; 0 for none.
+    pub cold_line: u64,
 }
 
 /// Compression state of a replica as its node reported it.

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     Error,
+    archive::link_cold_replica,
     catalog::{Catalog, Chunk, ChunkState, Command, Held, Joiner, Loss, Outcome},
     node::{CatalogWriter, Image, MetaNode},
 };
@@ -96,6 +97,7 @@ impl Copy<'_> {
             // An earlier leader started this join. Drop it first, so that commits do not wait for a whole copy.
             self.change(Command::DropJoin { chunk: chunk.id, rid: self.target }).await?;
         }
+        link_cold_replica(self.node, &chunk, self.target).await?;
         for bulk in 0..BULKS {
             let reply = self.copy_bulk(&chunk).await?;
             self.note(&chunk, Phase::Copying, &reply);
@@ -229,6 +231,7 @@ impl Copy<'_> {
             chain: chain.unwrap_or_default(),
             deadline_ms: 0,
             bytes_per_second,
+            cold_lines: image.catalog.readable_lines(now.id).map(|line| line.id).collect(),
             lost: now.lost.iter().map(lost_commits).collect(),
         });
         let mut client = self.node.config().channels.storage(&address_of(&image, self.target)?)?;
@@ -246,18 +249,18 @@ impl Copy<'_> {
     }
 }
 
-pub(super) fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
+pub(crate) fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
     let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
     known
         .map(|node| node.rpc.clone())
         .ok_or_else(|| RpcError::new(Code::Stale, format_args!("{rid} is no longer registered")))
 }
 
-fn lost_commits(loss: &Loss) -> LostCommits {
+pub(crate) fn lost_commits(loss: &Loss) -> LostCommits {
     LostCommits { after_csn: loss.after.0, up_to_csn: loss.up_to.0 }
 }
 
-fn held(chunk: ChunkId, csn: u64, chain: &[u8]) -> Result<Held, RpcError> {
+pub(crate) fn held(chunk: ChunkId, csn: u64, chain: &[u8]) -> Result<Held, RpcError> {
     let chain = match chain {
         // The chunk has no commits.
         [] => 0,

@@ -59,5 +59,6 @@ refuse_calls! {
     check_chunk(CheckChunkRequest) -> wire::CheckChunkReply;
     settle(SettleRequest) -> wire::SettleReply;
     catch_up(CatchUpRequest) -> wire::CatchUpReply;
+    archive(ArchiveRequest) -> wire::ArchiveReply;
     fetch(FetchRequest) -> Self::FetchStream;
 }

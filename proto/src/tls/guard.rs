@@ -28,7 +28,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 43] = [
+const METHODS: [(&str, &[Group]); 44] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -67,6 +67,7 @@ const METHODS: [(&str, &[Group]); 43] = [
     ("/hypertide.storage.Storage/CheckChunk", &[Access, Operator]),
     ("/hypertide.storage.Storage/Points", &[Access]),
     ("/hypertide.storage.Storage/Settle", &[Access]),
+    ("/hypertide.storage.Storage/Archive", &[Access]),
     ("/hypertide.storage.Storage/CatchUp", &[Access]),
     ("/hypertide.storage.Storage/Fetch", &[Data]),
     ("/hypertide.query.Fragments/Execute", &[Access]),

@@ -5,6 +5,7 @@
 
 mod accept_loss;
 mod add_data_node;
+mod archive;
 mod backend_signals;
 mod caggs;
 pub(crate) mod call;

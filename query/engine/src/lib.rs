@@ -29,4 +29,4 @@ mod triggers;
 pub use admin::jobs::runner::schedule_jobs;
 pub use dml::copy::from::CopyIn;
 pub use session::{Engine, EngineConfig, Notice, Prepared, Session};
-pub use statements::{CopyLines, CopyOut, Reply};
+pub use statements::{CopyLines, CopyOut, ParquetPiece, Reply};

@@ -14,4 +14,4 @@ pub(crate) mod run;
 pub(crate) mod stale_snapshot_retry;
 pub(crate) mod transaction;
 
-pub use reply::{CopyLines, CopyOut, Reply};
+pub use reply::{CopyLines, CopyOut, ParquetPiece, Reply};

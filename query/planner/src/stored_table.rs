@@ -221,6 +221,11 @@ impl StoredTable {
             let message =
                 format_args!("table \"{table}\": chunk {name} has no replica that can be read");
             match chunk.filter(|chunk| chunk.state == ChunkState::Damaged) {
+                Some(chunk) if catalog.can_fetch(chunk) => Error::of("57P03", message)
+                    .with_hint(
+                        "It is being fetched from the archive; see hypertide archive status.",
+                    )
+                    .into(),
                 // A damaged chunk stays unreadable until an operator acts.
                 Some(chunk) => Error::of("XX001", message).with_hint(advice(chunk)).into(),
                 None => {
@@ -305,7 +310,7 @@ impl TableProvider for StoredTable {
 pub fn advice(chunk: &Chunk) -> String {
     if chunk.left.is_empty() {
         return "If a data node was replaced, start it with its old directory, and in a secured cluster with a new \
-                token. If that disk is lost, drop the chunk.".to_owned();
+                token. If that disk is lost, or a restore of single tables has left the chunk out, drop the chunk.".to_owned();
     }
     format!(
         "Bring back a disk with a complete replica, or accept the loss: hypertide chunk accept-loss {}",

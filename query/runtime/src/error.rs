@@ -213,7 +213,7 @@ impl From<Reject> for Error {
             Reject::TooFewInSync { .. } => "53000",
             Reject::WriteIdReused(_) => "22023",
             Reject::UnknownChunk(_) => "42P01",
-            Reject::StaleEpoch { .. } | Reject::Replica(_) => "55000",
+            Reject::StaleEpoch { .. } | Reject::Replica(_) | Reject::Archive(_) => "55000",
             Reject::LastReplica(_) | Reject::InsufficientNodes(_) => "TS160",
             Reject::NotHypertable(_) => "TS001",
             Reject::AlreadyAttached(_) => "TS170",

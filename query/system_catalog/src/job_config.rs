@@ -76,6 +76,7 @@ pub(super) fn policy_settings(table: &Table, policy: Policy) -> Vec<(&'static st
     match policy {
         Policy::Retention { drop_after } => age("drop_after", drop_after),
         Policy::Compression { compress_after } => age("compress_after", compress_after),
+        Policy::Tiering { move_after } => age("move_after", move_after),
         Policy::RetentionByCreation { created_before } => {
             age("drop_created_before", created_before)
         }
@@ -107,7 +108,7 @@ pub(super) fn policy_settings(table: &Table, policy: Policy) -> Vec<(&'static st
 /// Returns the key of `config` that holds the id of the table.
 pub const fn table_key(kind: PolicyKind) -> &'static str {
     match kind {
-        PolicyKind::Retention | PolicyKind::Compression => "hypertable_id",
+        PolicyKind::Retention | PolicyKind::Compression | PolicyKind::Tiering => "hypertable_id",
         PolicyKind::Refresh => "mat_hypertable_id",
     }
 }
@@ -133,6 +134,7 @@ pub const fn procedure_name(policy: Policy) -> &'static str {
     match policy.kind() {
         PolicyKind::Retention => "policy_retention",
         PolicyKind::Compression => "policy_compression",
+        PolicyKind::Tiering => "policy_movechunk_to_s3",
         PolicyKind::Refresh => "policy_refresh_continuous_aggregate",
     }
 }
@@ -143,6 +145,7 @@ pub fn application_name(job: &Job) -> String {
         job.schedule.options.name.as_deref().unwrap_or(match job.policy.map(Policy::kind) {
             Some(PolicyKind::Retention) => "Retention Policy",
             Some(PolicyKind::Compression) => "Compression Policy",
+            Some(PolicyKind::Tiering) => "Tiering Policy",
             Some(PolicyKind::Refresh) => "Refresh Continuous Aggregate Policy",
             None => "User-Defined Action",
         });

@@ -116,6 +116,7 @@ fn add_policy(table: &Table, job: &Job, policy: Policy, start: Option<String>) -
     let function = match policy.kind() {
         PolicyKind::Retention => "add_retention_policy",
         PolicyKind::Compression => "add_compression_policy",
+        PolicyKind::Tiering => "add_tiering_policy",
         PolicyKind::Refresh => "add_continuous_aggregate_policy",
     };
     let settings =

@@ -38,7 +38,7 @@ use super::{
         SystemTableContext,
     },
     views::{
-        activity, caggs, cluster, columnstore, cursors, definitions, grants,
+        activity, archive, caggs, cluster, columnstore, cursors, definitions, grants,
         information::{self, user_routines},
         jobs, locks, statistics, timescale, timescale_catalog,
     },
@@ -48,6 +48,7 @@ const TIMESCALE: &str = "timescaledb_information";
 const EXPERIMENTAL: &str = "timescaledb_experimental";
 const INFORMATION: &str = "information_schema";
 const TIMESCALE_CATALOG: &str = "_timescaledb_catalog";
+const TIERING: &str = "timescaledb_osm";
 const HYPERTIDE: &str = "hypertide";
 
 /// All system tables, sorted by name and schema.
@@ -204,7 +205,11 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(TIMESCALE_CATALOG, "hypertable", Some(14_066), Any, &FromImage(timescale_catalog::hypertables)),
     table(TIMESCALE_CATALOG, "dimension", Some(14_067), Any, &FromImage(timescale_catalog::dimensions)),
 
+    table(TIERING, "tiered_chunks", Some(14_152), Any, &FromImage(archive::tiered_chunks)),
+    table(TIERING, "chunks_queued_for_tiering", Some(14_153), Any, &FromImage(archive::queued_chunks)),
+
     table(HYPERTIDE, "access_nodes", Some(14_150), Any, &FromSession(cluster::access_nodes)),
+    table(HYPERTIDE, "archive", Some(14_154), Monitor, &FromImage(archive::archive)),
     table(HYPERTIDE, "cagg_chunks", Some(14_041), Any, &FromSnapshot(caggs::source_chunks)),
     table(HYPERTIDE, "caggs", Some(14_042), Any, &FromSnapshot(caggs::states)),
     table(HYPERTIDE, "cluster", Some(14_151), Monitor, &FromCluster(cluster::summary)),

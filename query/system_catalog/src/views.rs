@@ -5,6 +5,7 @@
 //! of TimescaleDB 2.13 and PostgreSQL; the schema `hypertide` has its own.
 
 pub mod activity;
+pub(super) mod archive;
 pub mod caggs;
 pub(super) mod cluster;
 pub(super) mod columnstore;

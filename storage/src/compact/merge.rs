@@ -71,7 +71,9 @@ impl<'a> Merge<'a> {
             bytes: segment.decoded_bytes(),
             schema: Arc::clone(segment.schema()),
         };
-        let open = segments.iter().filter(|segment| segment.key().segment >= below);
+        let open = segments.iter().filter(|segment| {
+            segment.key().segment >= below && !header.manifest.is_cold(segment.key().segment)
+        });
         let candidates: Vec<Candidate> = open.map(candidate).collect();
         let Some((chosen, charge)) = choose(inner, chunk, &candidates)? else { return Ok(None) };
         let chosen = segments.iter().filter(|segment| chosen.contains(&segment.key().segment));

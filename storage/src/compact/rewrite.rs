@@ -378,6 +378,7 @@ impl<'a> Work<'a> {
             horizon: horizon.unwrap_or(header.manifest.horizon),
             deletes,
             compressed,
+            cold: None,
             ..header.manifest
         };
         let (garbage, deletes) = (Vec::new(), Vec::new());

@@ -188,6 +188,7 @@ pub(super) fn progress(report: &ChunkReport) -> ChunkProgress {
         applied_csn: report.applied_csn.0,
         rows: report.rows,
         bytes: report.segment_bytes,
+        cold_line: report.cold_line,
         recent_bytes: report.recent_bytes,
         recent_rows: report.recent_rows,
         chain: report.chain.to_be_bytes().to_vec().into(),
@@ -208,6 +209,11 @@ async fn take_replies(
 ) -> (BTreeSet<ChunkId>, Csn) {
     let (mut dropped, mut at) = (BTreeSet::new(), Csn(0));
     let mut version = ClusterVersion::UNVERSIONED;
+    // The lease only rises, so an access node that lags must not hold it back. The leader also knows when there is none.
+    let leader = replies.iter().find(|reply| reply.is_leader).map(|reply| reply.archive_lease);
+    if let Some(lease) = leader.or_else(|| replies.iter().map(|reply| reply.archive_lease).max()) {
+        node.store.archive().set_lease(lease.map(Csn));
+    }
     for reply in replies {
         version = version.max(ClusterVersion(reply.cluster_version));
         if let Some(definitions) = reply.definitions.and_then(|piece| incoming.add(&piece)) {

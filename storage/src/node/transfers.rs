@@ -68,6 +68,8 @@ pub(crate) struct CatchUp {
     pub(crate) bytes_per_second: u64,
     /// Ranges `(after, up_to]` of abandoned commits.
     pub(crate) lost: Vec<(Csn, Csn)>,
+    /// The lines of the archive from which the replica may read.
+    pub(crate) cold_lines: Vec<u64>,
 }
 
 /// State of a replica after a transfer.
@@ -249,6 +251,22 @@ impl DataNode {
         self.transfers.under_way(chunk)
     }
 
+    /// Runs work that replaces a replica as the only transfer of its chunk, unless another one is running.
+    pub(crate) fn receive_alone(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        work: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let gate = self.transfers.gate(chunk);
+        let _turn = gate.turn.try_lock().map_err(|_| {
+            RpcError::new(Code::Stale, format_args!("chunk {chunk} is being copied"))
+        })?;
+        gate.enter(chunk, epoch)?;
+        let _running = RunningTransfer { transfers: &self.transfers, chunk };
+        work()
+    }
+
     /// Returns the transfer counters.
     #[must_use]
     pub fn transfers(&self) -> TransferStats {
@@ -311,7 +329,9 @@ impl DataNode {
                 );
                 return Err(RpcError::new(Code::Unavailable, message));
             }
-            let standing = standing.filter(|standing| !standing.damaged);
+            let is_kept = |line| line == 0 || request.cold_lines.contains(&line);
+            let standing =
+                standing.filter(|standing| !standing.damaged && is_kept(standing.stored.cold.line));
             if standing.is_some() && self.has(request).await? {
                 return self.reached(request, sum).await;
             }

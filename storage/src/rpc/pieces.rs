@@ -37,7 +37,7 @@ pub(crate) fn wire_point(point: Point) -> messages::ChunkPoint {
     messages::ChunkPoint { csn: csn.0, chain: hash_bytes(chain), rows }
 }
 
-fn point(point: Option<messages::ChunkPoint>, field: &str) -> Result<Point, RpcError> {
+pub(super) fn point(point: Option<messages::ChunkPoint>, field: &str) -> Result<Point, RpcError> {
     let messages::ChunkPoint { csn, chain, rows } = required(point, field)?;
     Ok(Point { csn: Csn(csn), chain: hash(&chain, field)?, rows })
 }

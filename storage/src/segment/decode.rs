@@ -175,6 +175,11 @@ impl Segment {
         self.header.extent_bytes.len()
     }
 
+    /// Returns the size of each extent.
+    pub(crate) fn extent_bytes(&self) -> &[u64] {
+        &self.header.extent_bytes
+    }
+
     /// Returns the zone map of a column in a block; `None` if the segment lacks the column or the block.
     #[must_use]
     pub fn block_zone(&self, block: usize, column: &str) -> Option<Zone<'_>> {

@@ -47,35 +47,54 @@ impl Reframe {
 
     /// Encodes an extent under the new name.
     pub(crate) fn extent(&self, extent: usize, bytes: &[u8]) -> Result<Vec<u8>, SegmentError> {
-        self.rewrite(extent, bytes).map_err(|fault| {
+        let blocks = self.blocks.get(&extent).map(Vec::as_slice).unwrap_or_default();
+        rename_blocks(blocks, self.segment.key(), self.to, bytes).map_err(|fault| {
             let place = format!("extent {extent} of {} bytes", bytes.len());
             fault.at(self.segment.key(), place)
         })
     }
+}
 
-    fn rewrite(&self, extent: usize, bytes: &[u8]) -> Result<Vec<u8>, Fault> {
-        let damaged = |what: &str| Fault::Damaged(what.to_owned());
-        let blocks = self.blocks.get(&extent).map(Vec::as_slice).unwrap_or_default();
-        let mut out = Vec::with_capacity(bytes.len());
-        for (place, column, block) in blocks {
-            if place.offset != out.len() {
-                return Err(damaged("the blocks of the extent are not contiguous"));
-            }
-            let frame = bytes.get(place.offset..).and_then(|rest| rest.get(..place.len));
-            let frame = frame.ok_or_else(|| damaged("the extent ends early"))?;
-            let old = Address::block(self.segment.key(), *column, *block);
-            let (shape, body) = frame::unwrap(old, frame)?;
-            out.extend(frame::wrap(Address::block(self.to, *column, *block), &shape, body));
+fn rename_blocks(
+    blocks: &[(Place, usize, usize)],
+    from: SegmentKey,
+    to: SegmentKey,
+    bytes: &[u8],
+) -> Result<Vec<u8>, Fault> {
+    let damaged = |what: &str| Fault::Damaged(what.to_owned());
+    let mut out = Vec::with_capacity(bytes.len());
+    for (place, column, block) in blocks {
+        if place.offset != out.len() {
+            return Err(damaged("the blocks of the extent are not contiguous"));
         }
-        if out.len() == bytes.len() {
-            Ok(out)
-        } else {
-            Err(damaged("the extent has extra bytes at its end"))
-        }
+        let frame = bytes.get(place.offset..).and_then(|rest| rest.get(..place.len));
+        let frame = frame.ok_or_else(|| damaged("the extent ends early"))?;
+        let old = Address::block(from, *column, *block);
+        let (shape, body) = frame::unwrap(old, frame)?;
+        out.extend(frame::wrap(Address::block(to, *column, *block), &shape, body));
+    }
+    if out.len() == bytes.len() {
+        Ok(out)
+    } else {
+        Err(damaged("the extent has extra bytes at its end"))
     }
 }
 
 impl Segment {
+    /// Verifies one of its extents that was written under another name, and encodes it under its own.
+    pub(crate) fn adopt_extent(
+        &self,
+        from: SegmentKey,
+        extent: usize,
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, SegmentError> {
+        let mut blocks =
+            Vec::from_iter(self.header().frames().filter(|(place, ..)| place.extent == extent));
+        blocks.sort_unstable();
+        rename_blocks(&blocks, from, self.key(), bytes)
+            .map_err(|fault| fault.at(from, format!("extent {extent}")))
+    }
+
     /// Encodes the header with its frame, as it was when opened.
     pub(crate) fn header_bytes(&self) -> Result<Vec<u8>, SegmentError> {
         self.header().to_bytes(self.key())

@@ -152,7 +152,9 @@ fn check_file(
             Err(Error::Damaged { what, .. }) => report.faults.push(Fault::of_segment(id, what)),
             Err(error) => return Err(error),
         }
-        for extent in 0..segment.extent_count() {
+        // The scrub leaves the archive to `archive verify`.
+        for extent in (0..segment.extent_count()).filter(|_| pace.thorough || !manifest.is_cold(id))
+        {
             let read = check_extent(file, segment, (extent, pace.thorough), report)?;
             report.bytes += read;
             if !(pace.read)(read) || report.faults.len() >= FAULTS_MAX {

@@ -90,7 +90,8 @@ impl Draft {
 
     /// Copies the rows of all tables except for those that the draft fills itself.
     pub(crate) fn copy_others(&self, file: &ChunkFile) -> Result<(), Error> {
-        let own = [tables::HEADER, tables::SEGMENTS, tables::EXTENTS, tables::DELETES];
+        let own =
+            [tables::HEADER, tables::SEGMENTS, tables::EXTENTS, tables::DELETES, tables::COLD];
         let own = own.each_ref().map(TableHandle::name);
         let others = file.tables(&own)?;
         if others.is_empty() {

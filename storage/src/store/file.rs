@@ -153,8 +153,18 @@ impl Written {
 /// Converts a manifest into the summary that the chunk's state keeps.
 pub(crate) fn stored(manifest: &Manifest) -> Stored {
     let Manifest { flushed, segments, bytes, removed, horizon, deleted, deletes, .. } = *manifest;
-    let Manifest { compressed, .. } = *manifest;
-    Stored { flushed, segments, bytes, removed, horizon, deleted, deletes, compressed }
+    let Manifest { compressed, cold, .. } = *manifest;
+    Stored {
+        flushed,
+        segments,
+        bytes,
+        removed,
+        horizon,
+        deleted,
+        deletes,
+        compressed,
+        cold: cold.unwrap_or_default(),
+    }
 }
 
 #[derive(Debug)]
@@ -214,6 +224,7 @@ impl ChunkFile {
             deleted: Csn::default(),
             deletes: 0,
             compressed: None,
+            cold: None,
         };
         let header = FileHeader {
             format: FORMAT,
@@ -430,6 +441,14 @@ impl ChunkFile {
         header.manifest.segments = segments.len() as u64;
         let replaced_bytes: u64 = replaced.iter().map(|segment| segment.encoded_bytes()).sum();
         header.manifest.bytes = header.manifest.bytes + added_bytes - replaced_bytes;
+        header.manifest.cold = header.manifest.cold.and_then(|cold| {
+            let bytes = segments
+                .iter()
+                .filter(|own| own.key().segment < cold.below)
+                .map(|own| own.encoded_bytes())
+                .sum();
+            (bytes > 0).then_some(tables::ColdPart { bytes, ..cold })
+        });
         self.commit(&header, (first, &write, &commits), &dead)?;
         let busy = held.into_iter().filter(|segment| busy.contains(&segment.key().segment));
         let garbage = busy.chain(replaced).collect();
@@ -485,7 +504,11 @@ impl ChunkFile {
                     }
                 }
                 if !commits.commits().is_empty() {
-                    history::append(&mut txn.open_table(tables::COMMITS)?, commits)?;
+                    history::append(
+                        &mut txn.open_table(tables::COMMITS)?,
+                        commits,
+                        self.limits.archive.lease(),
+                    )?;
                 }
                 if write.purged.is_some() {
                     txn.delete_table(tables::DELETES)?;
@@ -534,10 +557,13 @@ impl ChunkFile {
         Ok(header.len() as u64)
     }
 
-    /// Verifies all segment headers and extents.
+    /// Verifies all segment headers, and the extents in the file.
     pub(crate) fn verify(&self) -> Result<(), Error> {
         for segment in self.segments().iter() {
             self.header_bytes(segment)?;
+            if self.manifest().is_cold(segment.key().segment) {
+                continue;
+            }
             for extent in 0..segment.extent_count() {
                 self.read_extent(segment.key().segment, extent)?;
             }
@@ -595,13 +621,40 @@ impl ChunkFile {
     pub(crate) fn raw_extent(&self, segment: u64, extent: usize) -> Result<RawExtent, Error> {
         let number = u32::try_from(extent).unwrap_or(u32::MAX);
         let key = tables::extent_key(segment, number);
-        self.handle.read(|txn| {
+        let local = self.handle.read(|txn| {
             let row = txn.open_table(tables::EXTENTS)?.get(key.as_slice())?;
             Ok(row.map_or(RawExtent::Missing, |row| match tables::unframe(&key, row.value()) {
                 Some(bytes) => RawExtent::Whole(Bytes::copy_from_slice(bytes)),
                 None => RawExtent::Wrong(Bytes::copy_from_slice(tables::body_of(row.value()))),
             }))
-        })
+        })?;
+        if matches!(local, RawExtent::Missing) {
+            self.cold_extent(segment, extent)
+        } else {
+            Ok(local)
+        }
+    }
+
+    /// Reads an extent from the archive, if its segment is cold. Holds no lock meanwhile.
+    fn cold_extent(&self, segment: u64, extent: usize) -> Result<RawExtent, Error> {
+        let key = segment.to_be_bytes();
+        let cold = self.handle.read(|txn| match txn.open_table(tables::COLD) {
+            Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
+            table => {
+                Ok(table?.get(key.as_slice())?.and_then(|row| tables::unpack(&key, row.value())))
+            }
+        })?;
+        let header = {
+            let state = self.lock();
+            state
+                .segments
+                .iter()
+                .chain(&state.garbage)
+                .find(|own| own.key().segment == segment)
+                .cloned()
+        };
+        let Some((cold, header)) = cold.zip(header) else { return Ok(RawExtent::Missing) };
+        self.limits.archive.read_extent(&cold, &header, extent, self.caches()).map(RawExtent::Whole)
     }
 
     /// Lists the corrupt blocks of a corrupt extent, as text for an error message.

@@ -10,6 +10,7 @@ use hypertide_proto::ids::ChunkId;
 
 use super::{
     cache::StoreCaches,
+    cold::ArchiveLink,
     disk::{Disk, failed, sync_dir},
     draft::Draft,
     file::{ChunkFile, Known, New},
@@ -43,6 +44,7 @@ pub(crate) struct FileLimits {
     pub(crate) deletes: Arc<Memory>,
     /// Caches of what was read from the files.
     pub(crate) caches: Arc<StoreCaches>,
+    pub(crate) archive: Arc<ArchiveLink>,
 }
 
 /// The chunk files of a store.
@@ -302,6 +304,10 @@ impl Files {
                 all -= bytes;
             }
         }
+    }
+
+    pub(crate) fn archive(&self) -> &ArchiveLink {
+        &self.limits.archive
     }
 
     pub(crate) fn caches(&self) -> &StoreCaches {

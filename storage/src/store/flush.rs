@@ -74,6 +74,8 @@ pub(super) fn flush_together(inner: &Inner, chunks: &[ChunkId]) {
         }
     };
     let Some((own, others)) = chunks.split_first() else { return };
+    // Opening may verify a whole file, which takes too long for the lock. The flush meets an error again.
+    chunks.iter().for_each(|chunk| drop(inner.file(*chunk)));
     let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
     std::thread::scope(|scope| {
         for chunk in others {

@@ -15,6 +15,9 @@ use crate::tables::{self, CommitRow, HistoryRow, Point};
 const ROW_COMMITS: usize = 512;
 /// Number of table rows kept for a chunk.
 const ROWS_KEPT: usize = 64;
+pub(super) const COMMITS_KEPT: usize = ROWS_KEPT * ROW_COMMITS;
+/// The same while the archive lacks their commits. A copy of the chunk has them all in memory.
+const UNARCHIVED_ROWS_KEPT: usize = 2048;
 
 /// Consecutive commits after a start position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,6 +52,12 @@ impl History {
         self.commits.extend(commits);
     }
 
+    /// Moves the start, so that at most this number of commits remains.
+    pub(super) fn keep_last(&mut self, count: usize) {
+        let early = self.commits.drain(..self.commits.len().saturating_sub(count));
+        self.start = early.as_slice().iter().fold(self.start, Point::after);
+    }
+
     /// Returns the position at a commit; `None` if the history has no such commit.
     pub(crate) fn point_at(&self, csn: Csn) -> Option<Point> {
         let mut point = self.start;
@@ -78,6 +87,7 @@ impl History {
 pub(crate) fn append(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     history: &History,
+    archived: Csn,
 ) -> Result<(), redb::Error> {
     let mut rest = history.commits.as_slice();
     let last = last_row(table)?;
@@ -104,12 +114,12 @@ pub(crate) fn append(
         let first = row.commits.first().map_or(Csn(0), |commit| commit.csn);
         tables::put(table, &first.0.to_be_bytes(), &[&tables::pack(&row)])?;
     }
-    let mut count = 0;
+    let (mut count, mut needed) = (0, 1);
     for row in table.iter()? {
-        row?;
         count += 1;
+        needed += usize::from(row?.0.value() > archived.0.to_be_bytes().as_slice());
     }
-    for _ in ROWS_KEPT..count {
+    for _ in needed.clamp(ROWS_KEPT, UNARCHIVED_ROWS_KEPT)..count {
         table.pop_first()?;
     }
     Ok(())
@@ -177,7 +187,8 @@ mod tests {
 
     fn add(database: &Database, history: &History) {
         let txn = database.begin_write().expect("begins");
-        append(&mut txn.open_table(tables::COMMITS).expect("opens"), history).expect("appends");
+        append(&mut txn.open_table(tables::COMMITS).expect("opens"), history, Csn(u64::MAX))
+            .expect("appends");
         txn.commit().expect("commits");
     }
 

@@ -2,7 +2,7 @@
 //!
 //! While a long transaction reads at one snapshot, its access node keeps renewing the lease; without renewal the lease
 //! expires. Leases are kept in memory only. After a restart, a node counts the age of its old versions from the start,
-//! which leaves more than enough time for the next renewal.
+//! which leaves more than enough time for the next renewal. The archive has a lease, too, which heartbeats move.
 //!
 //! Leases yield before writers are refused: on the whole node if disk space gets low, and in a chunk whose deletes
 //! approach their limit. Old versions are then kept for their usual age only.
@@ -58,7 +58,7 @@ impl Leases {
 impl Inner {
     /// Returns the oldest leased snapshot, as far as disk space allows to keep it.
     pub(super) fn kept_snapshot(&self, now: Instant) -> Csn {
-        let oldest = self.leases.oldest(now);
+        let oldest = self.leases.oldest(now).min(self.files.archive().lease());
         let needed = self.config.space_reserve_bytes.saturating_mul(LEASED_RESERVES_MIN);
         // Nothing is given up for a disk that cannot tell its free space; writers report that error.
         let yields = oldest < NO_LEASE && self.free_bytes().is_ok_and(|free| free < needed);

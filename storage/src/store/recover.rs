@@ -33,6 +33,7 @@ use super::{
     admit::decode_part,
     aside, audit,
     cache::StoreCaches,
+    cold::ArchiveLink,
     disk::{Disk, sync_dir, timed_disk::TimedDisk},
     file::stored,
     files::{FileLimits, Files},
@@ -142,6 +143,7 @@ fn file_limits(config: &StoreConfig) -> FileLimits {
         open: OpenFiles::new(config.open_files_max),
         directory: Memory::new(config.directory_bytes),
         deletes: Memory::new(config.deletes_bytes),
+        archive: Arc::new(ArchiveLink::new(&config.dir)),
         caches: Arc::new(StoreCaches::new(config.cache_bytes, config.memory_bytes)),
     }
 }

@@ -29,8 +29,10 @@ pub struct ChunkReport {
     pub before_bytes: u64,
     /// Encoded size of the compressed rows now, in bytes.
     pub after_bytes: u64,
-    /// Encoded size of all segments, in bytes.
+    /// Encoded size of the segments that are not cold, in bytes.
     pub segment_bytes: u64,
+    /// The line of the archive that has the cold ones; 0 if there are none.
+    pub cold_line: u64,
     /// Number of segments.
     pub segments: u64,
     /// Committed rows that are not in a segment yet.

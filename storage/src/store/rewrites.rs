@@ -17,6 +17,9 @@ use crate::compact::{self, Goal};
 
 /// Pause between two rounds.
 const TICK: Duration = Duration::from_millis(200);
+/// Pause after the purge of a cold chunk until that of the next, as a multiple of its duration. A slow archive must leave time for
+/// the others, and rows that have come back for leaving again.
+const COLD_PAUSE_FACTOR: u32 = 4;
 /// Time after which a file is copied without the old segments that a purge has left in it. People also delete rows to erase them.
 pub(super) const ERASE_DELAY: Duration = Duration::from_hours(6);
 
@@ -32,6 +35,7 @@ pub(super) fn run_background(inner: &Inner, worker: u64) {
 #[derive(Debug, Default)]
 pub(super) struct Rewrites {
     worker: u64,
+    cold_paused_until: Option<Instant>,
     /// Chunks without segments that qualify for a merge, with their number of segments at the last attempt.
     merged: BTreeMap<ChunkId, u64>,
     /// Chunks whose files may still hold purged rows, with the time of the first such purge.
@@ -50,6 +54,12 @@ impl Rewrites {
         let purged = inner.due_purges(now);
         retries.retain_due(Task::Purge, || purged.iter().copied().collect());
         for chunk in purged.into_iter().filter(is_own).take_while(|_| !inner.stop.stopped()) {
+            let is_cold =
+                inner.node.manifest(chunk).is_some_and(|manifest| manifest.cold.is_some());
+            let began = Instant::now();
+            if is_cold && self.cold_paused_until.is_some_and(|until| began < until) {
+                continue;
+            }
             retries.run((Task::Purge, chunk), now, || {
                 compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO)?;
                 if inner.file(chunk)?.is_some_and(|file| !file.header().garbage.is_empty()) {
@@ -57,6 +67,9 @@ impl Rewrites {
                 }
                 Ok(())
             });
+            if is_cold && began.elapsed() > TICK {
+                self.cold_paused_until = Some(Instant::now() + began.elapsed() * COLD_PAUSE_FACTOR);
+            }
         }
         self.erase_purged_rows(inner, now);
         let crowded = inner.replicas().crowded();
@@ -82,9 +95,11 @@ impl Rewrites {
         let is_due =
             |_: &ChunkId, since: &mut Instant| now.saturating_duration_since(*since) >= ERASE_DELAY;
         let Some((chunk, _)) = self.unerased.extract_if(.., is_due).next() else { return };
-        let erased = inner.file(chunk).and_then(|file| match file.is_some() {
-            true => compact::rewrite(inner, chunk, Goal::Shrink, Duration::ZERO),
-            false => Ok(()),
+        let erased = inner.file(chunk).and_then(|file| {
+            match file.is_some_and(|own| own.manifest().cold.is_none()) {
+                true => compact::rewrite(inner, chunk, Goal::Shrink, Duration::ZERO),
+                false => Ok(()),
+            }
         });
         if let Err(error) = erased {
             tracing::warn!("cannot remove the bytes of purged rows from chunk {chunk}: {error}");

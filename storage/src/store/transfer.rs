@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hypertide_proto::ids::{ChunkId, Csn};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{ChunkStore, Inner, history::History};
@@ -37,11 +37,15 @@ use crate::{
 
 mod build;
 mod incoming;
+mod layer;
+mod line_install;
 mod outgoing;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use incoming::{Incoming, Installed};
+pub use layer::LineTip;
+pub(crate) use line_install::{InstallForm, LineInstall};
 pub(crate) use outgoing::Outgoing;
 
 /// Maximum number of commits in one piece.
@@ -69,7 +73,7 @@ pub(crate) enum Piece {
 }
 
 /// First piece of a transfer: describes what follows.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Start {
     pub(crate) whole: bool,
     pub(crate) chunk: ChunkId,
@@ -170,7 +174,12 @@ impl ChunkStore {
     /// Prepares the transfer for a receiver; `None` if the requested commits are not applied here yet. Blocking.
     pub(crate) fn outgoing(&self, wanted: Wanted) -> Result<Option<Outgoing>, Error> {
         self.inner.check_open()?;
-        outgoing::prepare(&self.inner, wanted, PIECE_DELETES_BYTES)
+        outgoing::prepare(&self.inner, wanted, PIECE_DELETES_BYTES, DELTA_BYTES_MAX)
+    }
+
+    /// The same for the archive, whose deltas may have any size.
+    pub(crate) fn outgoing_layer(&self, wanted: Wanted) -> Result<Option<Outgoing>, Error> {
+        outgoing::prepare(&self.inner, wanted, usize::MAX, u64::MAX)
     }
 
     /// Starts to receive a transfer for `wanted`; `spec` describes the chunk. Blocking.

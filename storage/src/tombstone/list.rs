@@ -39,7 +39,7 @@ struct Stored {
 }
 
 /// Bytes that serialize as a byte string instead of a list of numbers.
-struct Blob(Bytes);
+pub(crate) struct Blob(pub(crate) Bytes);
 
 impl Values {
     pub(super) fn count(&self) -> usize {

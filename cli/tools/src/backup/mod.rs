@@ -37,6 +37,11 @@ use clap::Subcommand;
 use hypertide_client::{locate::Target, login::SqlAddress};
 use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 
+pub(crate) use self::{
+    read::{RETRY_LIMIT, RETRY_PAUSE},
+    snapshot::in_words,
+};
+
 /// Subcommands of `hypertide backup`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -111,7 +116,7 @@ impl Place {
 }
 
 /// Creates a progress bar that counts up to a number of rows.
-fn bar(what: &'static str, rows: u64) -> ProgressBar {
+pub(crate) fn bar(what: &'static str, rows: u64) -> ProgressBar {
     let template =
         "{prefix} {wide_bar} {human_pos} of about {human_len} rows, {rate} rows/s, {elapsed}";
     let style = ProgressStyle::with_template(template).expect("the template is valid");

@@ -23,8 +23,8 @@ use super::{
 };
 
 /// Time during which a failed part is retried, and the pause between two attempts.
-const RETRY_LIMIT: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Batches read ahead of the thread that hashes, compresses and writes them.
 const BATCHES_AHEAD: usize = 4;
 

@@ -199,7 +199,7 @@ async fn definitions(client: &tokio_postgres::Client) -> anyhow::Result<Vec<Tabl
 }
 
 /// Converts an error to the message and SQLSTATE of the server, if it sent them.
-pub(super) fn in_words(error: tokio_postgres::Error) -> anyhow::Error {
+pub(crate) fn in_words(error: tokio_postgres::Error) -> anyhow::Error {
     match error.as_db_error() {
         Some(said) => anyhow::anyhow!("{} (SQLSTATE {})", said.message(), said.code().code()),
         None if error.is_closed() => {

@@ -8,9 +8,9 @@ use super::values::ValueKind;
 
 /// A table, which may not exist yet.
 #[derive(Clone, Debug)]
-pub(super) struct LoadTable {
+pub(crate) struct LoadTable {
     /// Its name as SQL.
-    pub(super) name: String,
+    pub(crate) name: String,
     /// The columns that COPY can fill.
     pub(super) columns: Vec<LoadColumn>,
 }
@@ -26,7 +26,7 @@ pub(super) struct LoadColumn {
 
 impl LoadTable {
     /// Finds the table for `--table`: as `schema.name`, else as one name with dots, else in lower case.
-    pub(super) async fn find(client: &Client, given: &str) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn find(client: &Client, given: &str) -> anyhow::Result<Option<Self>> {
         let whole = quote_identifier(given).into_owned();
         for name in [sql_name(given), whole, sql_name(&given.to_lowercase())] {
             if let Some(oid) = table_oid(client, &name).await? {
@@ -57,9 +57,13 @@ impl LoadTable {
         })
     }
 
+    pub(crate) fn column_names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|column| column.name.as_str())
+    }
+
     /// Lists the first columns for a message.
     pub(super) fn column_list(&self) -> String {
-        let names: Vec<&str> = self.columns.iter().take(12).map(|column| &*column.name).collect();
+        let names: Vec<&str> = self.column_names().take(12).collect();
         names.join(", ") + if names.len() < self.columns.len() { ", …" } else { "" }
     }
 }

@@ -168,7 +168,9 @@ impl ValueReader {
         match &self.kind {
             kind if form == FieldForm::NotANumber && *kind != ValueKind::Fraction => true,
             ValueKind::Text | ValueKind::Bytes => form != FieldForm::Quoted && is_named(text),
-            ValueKind::Json if form == FieldForm::JsonString || text == "null" => is_named(text),
+            ValueKind::Json if form == FieldForm::JsonString || text.trim_ascii() == "null" => {
+                is_named(text)
+            }
             ValueKind::Enum(labels) if is_null_word(text) => {
                 is_named(text) || !labels.iter().any(|label| label == text)
             }

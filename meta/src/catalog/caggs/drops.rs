@@ -16,14 +16,14 @@ use hypertide_proto::{
 };
 
 use super::{Cagg, CaggHistory, CaggView};
-use crate::catalog::{Catalog, Chunk, ChunkState, Reject, apply::Step};
+use crate::catalog::{Catalog, Chunk, Reject, apply::Step};
 
 impl Catalog {
     /// Returns the continuous aggregates that have to fold the times of a chunk before it can be dropped. Nobody can read a
-    /// damaged chunk, so none waits for it.
+    /// lost chunk, so none waits for it.
     #[must_use]
     pub fn caggs_lacking(&self, chunk: &Chunk) -> Vec<CaggView<'_>> {
-        if chunk.state == ChunkState::Damaged {
+        if self.is_lost(chunk) {
             return Vec::new();
         }
         self.caggs_of(chunk.table).filter(|cagg| !cagg.has_folded(chunk, TimeRange::ALL)).collect()

@@ -368,6 +368,7 @@ fn lost_commits_are_folded_again() {
 fn rebuild_with<'a>(catalog: &Catalog, chunks: impl IntoIterator<Item = &'a Chunk>) -> Catalog {
     let node = catalog.data_nodes().next().unwrap().clone();
     let chunks = chunks.into_iter().map(|chunk| ReplicaRemains {
+        cold_line: None,
         chunk: chunk.id,
         origin: ChunkOrigin::of(chunk).to_bytes(),
         csn: chunk.last_csn,

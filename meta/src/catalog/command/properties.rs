@@ -192,10 +192,13 @@ impl Command {
                     ..inner
                 }
             }
+            Self::ChangeArchive(change) => {
+                immediate(ClusterVersion::ARCHIVE).add_bytes(encode(change).len())
+            }
             Self::ChangeLocks(change) => repeatable(change.since()).add_bytes(encode(change).len()),
             Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
             Self::SetRebalancing(wanted) if wanted.repair_bytes_per_second.is_some() => {
-                immediate(ClusterVersion::MANY_NODES)
+                immediate(ClusterVersion::ARCHIVE)
             }
             Self::SetLearner { .. }
             | Self::SetZone { .. }

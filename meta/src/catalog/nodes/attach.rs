@@ -288,7 +288,7 @@ impl Catalog {
     }
 
     /// Returns the hypertable with buckets that fit its replication factor.
-    pub(super) fn rebucket(&self, table: &Table) -> Table {
+    pub(in crate::catalog) fn rebucket(&self, table: &Table) -> Table {
         let made = table.hypertable().expect("the table was seen to be a hypertable");
         let spread = Spread { table, made, nodes: made.data_nodes.clone(), repartition: false };
         self.spread(&spread, &mut Notices::default())

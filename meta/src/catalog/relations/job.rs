@@ -35,7 +35,7 @@ use crate::catalog::{
 
 /// The first job id, as in TimescaleDB.
 const FIRST: u64 = 1000;
-/// Maximum number of chunks that one run marks for compression. The next run continues with the rest.
+/// Maximum number of chunks that one run marks for compression or tiering. The next run continues with the rest.
 const COMPRESSED_PER_RUN: usize = 1024;
 const MICROS_PER_MS: i64 = 1000;
 const MINUTE_MS: u64 = 60_000;
@@ -142,7 +142,7 @@ impl Job {
     pub fn retry_ms(&self) -> u64 {
         self.schedule.options.retry_ms.unwrap_or(match self.policy.map(Policy::kind) {
             None | Some(PolicyKind::Retention) => 5 * MINUTE_MS,
-            Some(PolicyKind::Compression) => 60 * MINUTE_MS,
+            Some(PolicyKind::Compression | PolicyKind::Tiering) => 60 * MINUTE_MS,
             Some(PolicyKind::Refresh) => self.schedule.every_ms,
         })
     }
@@ -358,9 +358,12 @@ impl Catalog {
             .expect("a policy belongs to an existing table");
         let id = known.id.0;
         match policy.kind() {
-            kind @ (PolicyKind::Retention | PolicyKind::Compression) => Reject::PolicyExists(
-                format!("{kind} policy already exists for {}", self.describe_hypertable(table)),
-            ),
+            kind @ (PolicyKind::Retention | PolicyKind::Compression | PolicyKind::Tiering) => {
+                Reject::PolicyExists(format!(
+                    "{kind} policy already exists for {}",
+                    self.describe_hypertable(table)
+                ))
+            }
             PolicyKind::Refresh
                 if known.policy.is_some_and(|known| known.is_equivalent(policy)) =>
             {
@@ -458,6 +461,13 @@ impl Catalog {
                 old.truncate(COMPRESSED_PER_RUN);
                 self.ask_compression(&old, true, step)?;
             }
+            PolicyKind::Tiering => {
+                old.retain(|id| {
+                    self.chunk(*id).is_some_and(|chunk| self.is_due_for_tiering(chunk))
+                });
+                old.truncate(COMPRESSED_PER_RUN);
+                self.ask_tiering(&old, true, step)?;
+            }
             PolicyKind::Refresh => {}
         }
         Ok(())
@@ -474,9 +484,9 @@ impl Catalog {
         integer_now: Option<i64>,
     ) -> Vec<ChunkId> {
         let (age, time_of): (Span, fn(&Chunk) -> i64) = match policy {
-            Policy::Retention { drop_after: age } | Policy::Compression { compress_after: age } => {
-                (age, |chunk| chunk.time().end())
-            }
+            Policy::Retention { drop_after: age }
+            | Policy::Compression { compress_after: age }
+            | Policy::Tiering { move_after: age } => (age, |chunk| chunk.time().end()),
             Policy::RetentionByCreation { created_before }
             | Policy::CompressionByCreation { created_before } => {
                 (created_before, |chunk| to_micros(chunk.created_ms))

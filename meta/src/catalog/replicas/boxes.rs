@@ -223,7 +223,7 @@ impl Catalog {
     }
 
     /// Chooses the replicas of a new chunk at this hash of the placing dimension.
-    fn place(&self, table: &Table, hash: Option<i64>) -> Vec<Rid> {
+    pub(crate) fn place(&self, table: &Table, hash: Option<i64>) -> Vec<Rid> {
         let candidates = self.candidates(table);
         let count = table.hypertable().map_or(table.copies, |made| Some(made.replication_factor));
         let nodes = match count {

@@ -132,6 +132,7 @@ impl Catalog {
         self.unlink(id, loss.after, step);
         self.mark_key_removal(chunk.table, KeyClasses::ALL, step);
         self.put_chunk(chunk, step);
+        self.archive_loss(id, loss.after, loss.up_to, step);
         self.note_lost_rows(id, step);
         let applied = [(rid, held.csn)].into_iter().collect();
         self.tails.insert(id, Tail { applied, floor: held.csn });

@@ -67,14 +67,20 @@ impl Catalog {
                 && (self.replicas_wanted(table) < 2
                     || self.chunks_of(table.id).any(|chunk| chunk.in_sync.len() < 2))
         };
-        let name = |table: &&Table| {
-            let cagg = self.cagg_stored_in(table.id);
-            let shown = cagg.map_or(Relation::Table(table), |cagg| Relation::View(cagg.view));
-            let scoped = self.with_scope(self.scope_of(table.id));
-            format!("{}.{}.{}", scoped.database_name(), shown.schema(), shown.name())
-        };
         let tables: Vec<&Table> = self.all_tables().filter(is_unreplicated).collect();
-        (tables.len() as u64, tables.iter().take(NAMED_TABLES_MAX).map(name).collect())
+        (
+            tables.len() as u64,
+            tables.iter().take(NAMED_TABLES_MAX).map(|table| self.full_name(table)).collect(),
+        )
+    }
+
+    /// Returns the name by which users know a table, as `database.schema.name`.
+    #[must_use]
+    pub fn full_name(&self, table: &Table) -> String {
+        let cagg = self.cagg_stored_in(table.id);
+        let shown = cagg.map_or(Relation::Table(table), |cagg| Relation::View(cagg.view));
+        let scoped = self.with_scope(self.scope_of(table.id));
+        format!("{}.{}.{}", scoped.database_name(), shown.schema(), shown.name())
     }
 
     /// Counts all chunks by status. `wrong` returns true for chunks with a replica that has corrupt data.

@@ -31,6 +31,7 @@ fn remains(catalog: &Catalog) -> Vec<NodeRemains> {
             let csn = chunk.in_sync.contains(&rid).then_some(chunk.last_csn).or_else(left)?;
             let chain = if csn == chunk.last_csn { chunk.chain } else { u128::from(csn.0) };
             Some(ReplicaRemains {
+                cold_line: None,
                 chunk: chunk.id,
                 origin: ChunkOrigin::of(chunk).to_bytes(),
                 csn,

@@ -102,6 +102,28 @@ pub(super) const ADD_COLUMNSTORE_POLICY: AdminFunction = AdminFunction {
 pub(super) const REMOVE_COLUMNSTORE_POLICY: AdminFunction =
     AdminFunction { name: "remove_columnstore_policy", ..REMOVE_COMPRESSION_POLICY };
 
+pub(super) const ADD_TIERING_POLICY: AdminFunction = AdminFunction {
+    name: "add_tiering_policy",
+    summary: "Adds a job that moves the rows of old chunks to the archive, and returns its id.",
+    parameters: &[
+        required("hypertable", Type::Regclass),
+        required("move_after", Type::Interval),
+        flag("if_not_exists", false),
+        optional("schedule_interval", Type::Interval),
+        optional("initial_start", Type::Timestamptz),
+        optional("timezone", Type::Text),
+    ],
+    body: returning!(OneValue<Int4>, add, &TIERING),
+    ..ADD_COMPRESSION_POLICY
+};
+
+pub(super) const REMOVE_TIERING_POLICY: AdminFunction = AdminFunction {
+    name: "remove_tiering_policy",
+    summary: "Removes the job that tiers old chunks of a hypertable. Cold chunks stay cold.",
+    body: returning!(OneValue<Bool>, remove, &TIERING),
+    ..REMOVE_COMPRESSION_POLICY
+};
+
 /// A kind of policy for old chunks, with the names that its functions give to their parameters.
 pub(super) struct ChunkPolicyForm {
     kind: PolicyKind,
@@ -111,7 +133,8 @@ pub(super) struct ChunkPolicyForm {
     /// The age of the chunk itself.
     created: &'static str,
     by_rows: fn(Span) -> Policy,
-    by_creation: fn(Span) -> Policy,
+    /// `None` if there is no such policy, and no parameter for it.
+    by_creation: Option<fn(Span) -> Policy>,
 }
 
 pub(super) const RETENTION: ChunkPolicyForm = ChunkPolicyForm {
@@ -120,7 +143,7 @@ pub(super) const RETENTION: ChunkPolicyForm = ChunkPolicyForm {
     after: "drop_after",
     created: "drop_created_before",
     by_rows: |drop_after| Policy::Retention { drop_after },
-    by_creation: |created_before| Policy::RetentionByCreation { created_before },
+    by_creation: Some(|created_before| Policy::RetentionByCreation { created_before }),
 };
 
 pub(super) const COMPRESSION: ChunkPolicyForm = ChunkPolicyForm {
@@ -129,7 +152,15 @@ pub(super) const COMPRESSION: ChunkPolicyForm = ChunkPolicyForm {
     after: "compress_after",
     created: "compress_created_before",
     by_rows: |compress_after| Policy::Compression { compress_after },
-    by_creation: |created_before| Policy::CompressionByCreation { created_before },
+    by_creation: Some(|created_before| Policy::CompressionByCreation { created_before }),
+};
+
+pub(super) const TIERING: ChunkPolicyForm = ChunkPolicyForm {
+    kind: PolicyKind::Tiering,
+    after: "move_after",
+    by_rows: |move_after| Policy::Tiering { move_after },
+    by_creation: None,
+    ..COMPRESSION
 };
 
 const COLUMNSTORE: ChunkPolicyForm =
@@ -142,9 +173,14 @@ impl ChunkPolicyForm {
         mut read_age: impl FnMut(&str) -> Result<Option<Span>, Error>,
     ) -> Result<Policy, Error> {
         let Self { after, created, .. } = self;
+        let Some(by_creation) = self.by_creation else {
+            return read_age(after)?.map(self.by_rows).ok_or_else(|| {
+                Error::of(INVALID_PARAMETER_VALUE, format_args!("need to specify \"{after}\""))
+            });
+        };
         match (read_age(after)?, read_age(created)?) {
             (Some(age), None) => Ok((self.by_rows)(age)),
-            (None, Some(age)) => Ok((self.by_creation)(age)),
+            (None, Some(age)) => Ok(by_creation(age)),
             _ => Err(Error::of(
                 INVALID_PARAMETER_VALUE,
                 format_args!("need to specify one of \"{after}\" or \"{created}\""),
@@ -153,7 +189,7 @@ impl ChunkPolicyForm {
     }
 }
 
-/// Adds a retention or compression policy.
+/// Adds a policy for old chunks.
 async fn add(
     session: &mut Session,
     frame: &Frame,
@@ -165,6 +201,13 @@ async fn add(
         true => read_span(arguments, name),
         false => read_age(frame, &table, arguments, name),
     })?;
+    if form.kind == PolicyKind::Tiering && frame.snapshot.image.catalog.own_archive().is_none() {
+        session.notice(
+            "WARNING",
+            "01000",
+            "the policy fails until the cluster has an archive; run \"hypertide archive start\"",
+        );
+    }
     add_policy(session, frame, arguments, &table, policy).await
 }
 
@@ -232,7 +275,7 @@ pub(crate) async fn add_default_columnstore_policy(
 /// Refuses a policy that does not suit its table.
 pub(crate) fn check_policy(catalog: &Catalog, table: &Table, policy: Policy) -> Result<(), Error> {
     match policy {
-        Policy::Retention { .. } | Policy::Compression { .. } => {
+        Policy::Retention { .. } | Policy::Compression { .. } | Policy::Tiering { .. } => {
             find_clock(catalog, table).map(drop)
         }
         Policy::RetentionByCreation { .. } if catalog.cagg_stored_in(table.id).is_some() => {
@@ -243,7 +286,7 @@ pub(crate) fn check_policy(catalog: &Catalog, table: &Table, policy: Policy) -> 
     }
 }
 
-/// Removes a retention or compression policy; returns true if there was one.
+/// Removes a policy for old chunks; returns true if there was one.
 async fn remove(
     session: &mut Session,
     frame: &Frame,
@@ -278,6 +321,7 @@ async fn remove_retention(
 /// Returns the default time between runs. Compression runs twice a day, or twice in a shorter chunk interval.
 pub(super) fn default_interval_ms(table: &Table, kind: PolicyKind) -> u64 {
     match (kind, chunk_interval_micros(table)) {
+        (PolicyKind::Tiering, _) => DAY_MS / 24,
         (PolicyKind::Compression, Some(micros)) => {
             (micros.unsigned_abs() / 1000 / 2).clamp(1, DAY_MS / 2)
         }

@@ -17,7 +17,7 @@ use hypertide_system_catalog::pg_catalog::routines::ListedRoutine;
 use sqlparser::ast::ObjectName;
 
 use super::{
-    accept_loss, add_data_node, backend_signals,
+    accept_loss, add_data_node, archive, backend_signals,
     caggs::{close_buckets, policy_sets, refresh_policy},
     chunks, compression, data_nodes,
     descriptor::{AdminFunction, FunctionEffect},
@@ -112,6 +112,14 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &jobs::integer_time::SET_INTEGER_NOW_FUNC,
     &data_nodes::SET_DEFAULT_REPLICATION_FACTOR,
     &close_buckets::CLOSE_BUCKETS,
+    &archive::ARCHIVE_START,
+    &archive::ARCHIVE_SYNC,
+    &archive::ARCHIVE_STOP,
+    &archive::TIER_CHUNK,
+    &archive::UNTIER_CHUNK,
+    &archive::DISABLE_TIERING,
+    &policies::ADD_TIERING_POLICY,
+    &policies::REMOVE_TIERING_POLICY,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.

@@ -2,6 +2,7 @@
 
 mod binary_format;
 pub(crate) mod from;
+mod parquet_format;
 mod text_format;
 pub(crate) mod to;
 

@@ -45,7 +45,10 @@ impl Session {
             None => self.block.note_ddl(),
         }
         // These only order background work, for which the statement then waits as long as its client likes.
-        let orders_work = matches!(command, Command::AskCompression { .. } | Command::OrderCopy(_));
+        let orders_work = matches!(
+            command,
+            Command::AskCompression { .. } | Command::OrderCopy(_) | Command::ChangeArchive(_)
+        );
         if staged.is_none() && !orders_work {
             CommitGuard::current().begin_commit()?;
             deadline = Instant::now() + self.engine.config.commit_deadline;

@@ -45,6 +45,17 @@ pub enum CopyOut {
     },
     /// Rows to be sent as binary tuples.
     Binary(SendableRecordBatchStream),
+    /// A Parquet file. The last piece has the whole footer, from which `hypertide export` reads the number of rows.
+    Parquet(futures::stream::BoxStream<'static, Result<ParquetPiece, Error>>),
+}
+
+/// One step in the encoding of a Parquet file.
+#[derive(Debug)]
+pub struct ParquetPiece {
+    /// The next bytes of the file; empty while a row group fills.
+    pub bytes: Vec<u8>,
+    /// Number of rows that the encoder took in this step.
+    pub rows: usize,
 }
 
 /// Formatted lines of a COPY in text format.
@@ -69,6 +80,7 @@ impl std::fmt::Debug for CopyOut {
         f.write_str(match self {
             Self::Lines { .. } => "Lines",
             Self::Binary(_) => "Binary",
+            Self::Parquet(_) => "Parquet",
         })
     }
 }

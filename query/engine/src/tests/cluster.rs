@@ -252,7 +252,7 @@ async fn run(session: &mut Session, sql: &str, data: String) -> Result<String, E
             let text = [header.unwrap_or_default(), rows.concat()].concat();
             Ok(format!("{}COPY {}\n", String::from_utf8_lossy(&text), rows.len()))
         }
-        Reply::CopyOut { rows: CopyOut::Binary(_), .. } => {
+        Reply::CopyOut { rows: CopyOut::Binary(_) | CopyOut::Parquet(_), .. } => {
             Err(Error::unsupported("binary COPY in a script"))
         }
     }

@@ -3,10 +3,10 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use hypertide_meta::catalog::{
-    AclObject, CaggChange, Command, DEFAULT_CHUNK_SCHEMA, DatabaseChange, DatabaseId,
-    DatabaseOption, IndexChange, Job, MaterializedChange, ObjectChange, Reject, Relation,
-    RelationChange, RelationHeader, RoleChange, RoutineAlteration, RoutineChange, TableChange,
-    TriggerChange, TypeAlteration, TypeChange,
+    AclObject, ArchiveChange, CaggChange, Command, DEFAULT_CHUNK_SCHEMA, DatabaseChange,
+    DatabaseId, DatabaseOption, IndexChange, Job, MaterializedChange, ObjectChange, Reject,
+    Relation, RelationChange, RelationHeader, RoleChange, RoutineAlteration, RoutineChange,
+    TableChange, TriggerChange, TypeAlteration, TypeChange,
 };
 use hypertide_proto::ids::TableId;
 
@@ -32,6 +32,8 @@ impl Rights {
             return Ok(());
         }
         let catalog = self.catalog();
+        let check_chunk =
+            |id: &_| self.check_owner(catalog.chunk(*id).ok_or(Reject::UnknownChunk(*id))?.table);
         match command {
             Command::CreateTable { schema, owner, .. } => self.check_creation(schema, owner),
             Command::AlterTable { table, changes } => self.check_table_changes(*table, changes),
@@ -54,9 +56,14 @@ impl Rights {
             | Command::RunJob { job, .. } => {
                 self.check_job_owner(catalog.job(*job).ok_or(Reject::UnknownJob(*job))?)
             }
-            Command::AskCompression { chunks, .. } => chunks.iter().try_for_each(|id| {
-                self.check_owner(catalog.chunk(*id).ok_or(Reject::UnknownChunk(*id))?.table)
-            }),
+            Command::AskCompression { chunks, .. } => chunks.iter().try_for_each(check_chunk),
+            Command::ChangeArchive(change) => match change.as_ref() {
+                ArchiveChange::Tier(chunks, _) => chunks.iter().try_for_each(check_chunk),
+                ArchiveChange::Start(_)
+                | ArchiveChange::Stop
+                | ArchiveChange::Hurry
+                | ArchiveChange::Report(..) => self.check(Right::Define, Object::Catalog),
+            },
             Command::DropTables { tables } => self.check_drops(tables),
             Command::TruncateTables { tables } => tables
                 .iter()

@@ -3,7 +3,7 @@
 use hypertide_engine::Engine;
 use hypertide_meta::{
     Image,
-    catalog::{Archive, ArchivePhase, Catalog, Relation, Table},
+    catalog::{Archive, Catalog, Relation, Table},
 };
 use hypertide_proto::{
     ids::Rid,
@@ -87,22 +87,15 @@ fn describe_cluster(image: &Image, status: &StatusReply) -> Value {
 }
 
 fn describe_archive(image: &Image, archive: &Archive) -> Value {
-    let error = archive.error.as_ref().or(archive.chunk_error.as_ref());
-    let state = match archive.phase {
-        ArchivePhase::Restoring => "restoring",
-        _ if error.is_some() => "failing",
-        ArchivePhase::Starting => "starting",
-        ArchivePhase::Running => "running",
-    };
     json!({
         "location": archive.settings.location,
-        "state": state,
+        "state": archive.state(),
         "range": archive.timeline.ranges.last().map(|ends| ends.map(|end| end.time_ms)),
         "gaps": archive.timeline.ranges.len().saturating_sub(1),
         "lag_ms": image.archive_lag().map(|lag| lag.as_secs_f64() * 1000.0),
         "every_ms": archive.settings.every_ms,
         "cold_chunks": image.catalog.cold_chunk_count(),
-        "error": error,
+        "error": archive.last_error(),
     })
 }
 

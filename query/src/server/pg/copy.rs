@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use datafusion::execution::SendableRecordBatchStream;
 use futures::{StreamExt, stream::BoxStream};
-use hypertide_engine::{CopyIn, CopyLines, CopyOut};
+use hypertide_engine::{CopyIn, CopyLines, CopyOut, ParquetPiece};
 use hypertide_runtime::Error;
 use hypertide_sql::pg_types::binary::SIGNATURE;
 use pgwire::messages::{PgWireBackendMessage as Message, copy::CopyDone};
@@ -99,10 +99,11 @@ impl Connection {
 
     /// Sends the rows of a COPY TO STDOUT.
     pub(super) async fn copy_out(&mut self, columns: usize, rows: CopyOut) -> Result<(), Fault> {
-        self.writer.copy_out(columns, matches!(rows, CopyOut::Binary(_)))?;
+        self.writer.copy_out(columns, matches!(rows, CopyOut::Binary(_) | CopyOut::Parquet(_)))?;
         let count = match rows {
             CopyOut::Lines { header, rows } => self.copy_lines(header, rows).await?,
             CopyOut::Binary(batches) => self.copy_tuples(batches).await?,
+            CopyOut::Parquet(pieces) => self.copy_parquet(pieces).await?,
         };
         self.writer.put(&Message::CopyDone(CopyDone::new()))?;
         Ok(self.writer.complete(format!("COPY {count}"))?)
@@ -122,6 +123,21 @@ impl Connection {
             count += piece.ends.len();
             for row in piece.rows() {
                 self.copy_row(row).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn copy_parquet(
+        &mut self,
+        mut pieces: BoxStream<'static, Result<ParquetPiece, Error>>,
+    ) -> Result<usize, Fault> {
+        let mut count = 0;
+        while let Some(piece) = self.watch.over(&mut self.reader, pieces.next()).await? {
+            let piece = piece?;
+            count += piece.rows;
+            if !piece.bytes.is_empty() {
+                self.copy_row(&piece.bytes).await?;
             }
         }
         Ok(count)

@@ -43,6 +43,8 @@ pub enum Form {
     Lines(Format),
     /// PostgreSQL's binary format.
     Binary,
+    /// A Parquet file; only for COPY TO.
+    Parquet,
 }
 
 /// Role of the first line.
@@ -300,6 +302,7 @@ impl Given {
                     )),
                 };
             }
+            Some("parquet") => return self.check_parquet(from),
             Some(other) => {
                 return Err(Error::of(
                     "22023",
@@ -332,6 +335,19 @@ impl Given {
         };
         format.check()?;
         Ok(Form::Lines(format))
+    }
+
+    /// Refuses COPY FROM, and the options of lines with the SQLSTATEs that PostgreSQL has for its binary format.
+    fn check_parquet(&self, from: bool) -> Result<Form, Error> {
+        if from {
+            return Err(Error::of("0A000", "COPY format \"parquet\" only available using COPY TO")
+                .with_hint("Load Parquet files with the command \"hypertide load\"."));
+        }
+        let option = self.first_given().or(self.encoding.is_some().then_some("ENCODING"));
+        let Some(option) = option else { return Ok(Form::Parquet) };
+        let state =
+            if matches!(option, "DELIMITER" | "NULL" | "DEFAULT") { "42601" } else { "0A000" };
+        Err(Error::of(state, format_args!("cannot specify {option} in PARQUET mode")))
     }
 
     /// Refuses options that do not apply to the format or the direction.
@@ -423,7 +439,7 @@ mod tests {
     fn lines(copy: &Copy) -> &Format {
         match &copy.form {
             Form::Lines(format) => format,
-            Form::Binary => panic!("{copy:?}"),
+            Form::Binary | Form::Parquet => panic!("{copy:?}"),
         }
     }
 
@@ -455,8 +471,19 @@ mod tests {
             ("COPY t FROM STDIN (FROMAT csv)", "42601", "option \"fromat\" not recognized"),
             (
                 "COPY t FROM STDIN (FORMAT parquet)",
-                "22023",
-                "COPY format \"parquet\" not recognized",
+                "0A000",
+                "COPY format \"parquet\" only available using COPY TO",
+            ),
+            ("COPY t TO STDOUT (FORMAT orc)", "22023", "COPY format \"orc\" not recognized"),
+            (
+                "COPY t TO STDOUT (FORMAT parquet, NULL '')",
+                "42601",
+                "cannot specify NULL in PARQUET mode",
+            ),
+            (
+                "COPY t TO STDOUT (FORMAT parquet, HEADER)",
+                "0A000",
+                "cannot specify HEADER in PARQUET mode",
             ),
             (
                 "COPY t FROM STDIN (DELIMITER 'ab')",

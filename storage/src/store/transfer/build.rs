@@ -10,6 +10,7 @@ use crate::{
     segment::SegmentKey,
     store::{
         Inner,
+        cold::ColdSegment,
         contain::contain,
         disk::{OpenError, OpenOptionsRedb, open_database},
         file::{ChunkFile, put_deletes},
@@ -17,7 +18,7 @@ use crate::{
         held::Held,
         history::{self, History},
     },
-    tables::{self, Compression, FORMAT, FileHeader, Heritage, Manifest},
+    tables::{self, ColdPart, Compression, FORMAT, FileHeader, Heritage, Manifest},
 };
 
 /// Larger than for a file that is only read, because it buffers the uncommitted writes.
@@ -34,6 +35,7 @@ pub(super) struct Builder {
     file: [u8; 16],
     segments: u64,
     bytes: u64,
+    cold: Option<ColdPart>,
 }
 
 /// A complete file that is not in use yet.
@@ -69,6 +71,7 @@ impl Builder {
             file,
             segments: 0,
             bytes: 0,
+            cold: None,
         })
     }
 
@@ -82,6 +85,22 @@ impl Builder {
         let key = self.segments.to_be_bytes();
         self.put(tables::SEGMENTS, &key, header)?;
         self.segments += 1;
+        Ok(())
+    }
+
+    /// Adds a segment whose extents, of this size, stay in a line of the archive. All earlier ones must be cold.
+    pub(super) fn cold_segment(
+        &mut self,
+        header: &[u8],
+        line: u64,
+        place: &ColdSegment,
+        extent_bytes: u64,
+    ) -> Result<(), Error> {
+        let bytes = self.bytes + extent_bytes;
+        self.put(tables::COLD, &self.segments.to_be_bytes(), &tables::pack(place))?;
+        self.bytes = bytes;
+        self.segment(header)?;
+        self.cold = Some(ColdPart { line, below: self.segments, bytes: self.bytes });
         Ok(())
     }
 
@@ -125,6 +144,7 @@ impl Builder {
             deleted,
             deletes,
             compressed,
+            cold: self.cold,
         };
         let segment_next = self.segments;
         let compression = compression.map(|(spec, below)| Compression { spec, below });
@@ -136,7 +156,11 @@ impl Builder {
             let txn = txn.ok_or(redb::Error::DatabaseClosed)?;
             txn.open_table(tables::SEGMENTS)?;
             txn.open_table(tables::EXTENTS)?;
-            history::append(&mut txn.open_table(tables::COMMITS)?, history)?;
+            history::append(
+                &mut txn.open_table(tables::COMMITS)?,
+                history,
+                self.inner.files.archive().lease(),
+            )?;
             put_deletes(&txn, &run)?;
             let mut head = txn.open_table(tables::HEADER)?;
             tables::put(&mut head, tables::HEADER_KEY, &[&tables::pack(&header)])?;

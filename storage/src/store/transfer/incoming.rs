@@ -262,16 +262,16 @@ impl Incoming {
 }
 
 /// Everything needed to install a transfer.
-struct Arriving<'a> {
-    inner: &'a Inner,
-    spec: ChunkSpec,
-    start: &'a Start,
-    txns: BTreeSet<hypertide_proto::ids::TxnId>,
+pub(super) struct Arriving<'a> {
+    pub(super) inner: &'a Inner,
+    pub(super) spec: ChunkSpec,
+    pub(super) start: &'a Start,
+    pub(super) txns: BTreeSet<hypertide_proto::ids::TxnId>,
 }
 
 impl Arriving<'_> {
     /// Replaces the chunk's file by the received one. Returns false if the replica has been flushed further meanwhile.
-    fn take_file(self, built: Built) -> Result<bool, Error> {
+    pub(super) fn take_file(self, built: Built) -> Result<bool, Error> {
         let Self { inner, spec, start, txns } = self;
         let chunk = spec.chunk;
         let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);

@@ -11,7 +11,7 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 
-use super::{DELTA_BYTES_MAX, Digest, History, Inner, PIECE_COMMITS, Piece, Start, Wanted};
+use super::{Digest, History, Inner, PIECE_COMMITS, Piece, Start, Wanted};
 use crate::{
     ChunkSpec, Error,
     chunk::{Commit, Standing, last_reserved},
@@ -37,7 +37,7 @@ pub(crate) struct Outgoing {
     chunk: ChunkId,
     /// Known if there are recent rows.
     spec: Option<ChunkSpec>,
-    start: Start,
+    pub(crate) start: Start,
     /// Deletes that do not fit into the start.
     further_deletes: Vec<DeleteRun>,
     history: History,
@@ -46,7 +46,7 @@ pub(crate) struct Outgoing {
     /// File id in the names of segments that exist only during the transfer.
     passing: [u8; 16],
     passed: u64,
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
 }
 
 /// Takes the snapshot; `None` if the requested commits are not applied yet. `deletes_bytes_max` is the maximum size of the
@@ -55,6 +55,7 @@ pub(super) fn prepare(
     inner: &Arc<Inner>,
     wanted: Wanted,
     deletes_bytes_max: usize,
+    delta_bytes_max: u64,
 ) -> Result<Option<Outgoing>, Error> {
     let (standing, source, stored) = picture(inner, wanted.chunk)?;
     let applied = standing.applied;
@@ -72,7 +73,7 @@ pub(super) fn prepare(
     check_chain(wanted, &history)?;
     let delta = wanted.from.filter(|(csn, _)| *csn > Csn(0)).and_then(|from| history.after(from));
     let delta = delta.filter(|delta| {
-        delta_bytes(source.as_ref(), &standing.recent, delta.start().csn) <= DELTA_BYTES_MAX
+        delta_bytes(source.as_ref(), &standing.recent, delta.start().csn) <= delta_bytes_max
     });
     // This replica may have purged deleted rows that the receiver still has.
     let horizon = stored.as_ref().map_or(Csn(0), |(header, _)| header.manifest.horizon);
@@ -264,7 +265,7 @@ impl Outgoing {
         let header = segment.header_bytes().map_err(|error| segment_error(self.chunk, error))?;
         put(Piece::Segment(segment.key(), header.into()))?;
         for extent in 0..segment.extent_count() {
-            put(Piece::Extent(file.extent(segment.key().segment, extent)?.0))?;
+            put(Piece::Extent(file.read_extent(segment.key().segment, extent)?))?;
         }
         Ok(())
     }

@@ -137,7 +137,7 @@ fn pieces(source: &ChunkStore, wanted: Wanted) -> Vec<Piece> {
 /// Returns the pieces of a copy, each with at most `deletes_bytes_max` bytes of deletes.
 fn pieces_with(source: &ChunkStore, wanted: Wanted, deletes_bytes_max: usize) -> Vec<Piece> {
     let mut pieces = Vec::new();
-    let outgoing = outgoing::prepare(&source.inner, wanted, deletes_bytes_max);
+    let outgoing = outgoing::prepare(&source.inner, wanted, deletes_bytes_max, DELTA_BYTES_MAX);
     let outgoing = outgoing.expect("is there").expect("is applied");
     let kept = |piece| {
         pieces.push(piece);

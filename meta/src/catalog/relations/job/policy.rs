@@ -31,6 +31,11 @@ pub enum Policy {
         /// Age.
         created_before: Span,
     },
+    /// Makes chunks cold whose whole time range is older than this.
+    Tiering {
+        /// Age.
+        move_after: Span,
+    },
     /// Refreshes a window of the continuous aggregate that the job's table stores.
     Refresh {
         /// Age of the window's start; `None` if it has none.
@@ -55,6 +60,8 @@ pub enum PolicyKind {
     Compression,
     /// Refreshes a continuous aggregate.
     Refresh,
+    /// Makes old chunks cold.
+    Tiering,
 }
 
 impl Policy {
@@ -67,6 +74,7 @@ impl Policy {
                 PolicyKind::Compression
             }
             Self::Refresh { .. } => PolicyKind::Refresh,
+            Self::Tiering { .. } => PolicyKind::Tiering,
         }
     }
 
@@ -74,7 +82,7 @@ impl Policy {
     #[must_use]
     pub const fn reads_time(self) -> bool {
         match self {
-            Self::Retention { .. } | Self::Compression { .. } => true,
+            Self::Retention { .. } | Self::Compression { .. } | Self::Tiering { .. } => true,
             Self::RetentionByCreation { .. } | Self::CompressionByCreation { .. } => false,
             Self::Refresh { start_offset, end_offset, .. } => {
                 start_offset.is_some() || end_offset.is_some()
@@ -103,6 +111,7 @@ impl Policy {
             Self::RetentionByCreation { .. }
             | Self::CompressionByCreation { .. }
             | Self::Refresh { .. } => ClusterVersion::TIMESCALE_API,
+            Self::Tiering { .. } => ClusterVersion::ARCHIVE,
         }
     }
 
@@ -111,6 +120,7 @@ impl Policy {
         match self {
             Self::Retention { drop_after: age }
             | Self::Compression { compress_after: age }
+            | Self::Tiering { move_after: age }
             | Self::RetentionByCreation { created_before: age }
             | Self::CompressionByCreation { created_before: age } => {
                 age.nominal_micros()..i128::MAX
@@ -127,7 +137,9 @@ impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.kind();
         match *self {
-            Self::Retention { drop_after: age } | Self::Compression { compress_after: age } => {
+            Self::Retention { drop_after: age }
+            | Self::Compression { compress_after: age }
+            | Self::Tiering { move_after: age } => {
                 write!(f, "{kind} {age}")
             }
             Self::RetentionByCreation { created_before }
@@ -149,6 +161,7 @@ impl fmt::Display for PolicyKind {
             Self::Retention => "retention",
             Self::Compression => "compression",
             Self::Refresh => "refresh",
+            Self::Tiering => "tiering",
         })
     }
 }

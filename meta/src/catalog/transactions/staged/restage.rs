@@ -16,7 +16,10 @@ use hypertide_proto::ids::TableId;
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 
 use super::{StagedAction, StagedChange};
-use crate::catalog::{Catalog, Outcome, Reject, index::Index};
+use crate::catalog::{
+    Catalog, Outcome, Reject,
+    index::{Index, WrittenState},
+};
 
 impl Catalog {
     /// Repeats the changes of an open block on this newer copy of the catalog. `earlier` is the copy for which this was
@@ -75,22 +78,7 @@ impl Catalog {
             sums.subtract(&chunks.insert(*id, chunk.clone())?);
             sums.add(chunk);
         }
-        let (old, own, new) = (&base.index, &staged.index, &self.index);
-        let index = Index {
-            names: own.names.clone(),
-            caggs: own.caggs.clone(),
-            routine_names: own.routine_names.clone(),
-            table_chunks: own.table_chunks.clone(),
-            written,
-            corners: own.corners.clone(),
-            replicas: own.replicas.clone(),
-            // A block releases commits when it drops a chunk.
-            retained: merge([&old.retained, &own.retained, &new.retained], OrdMap::ptr_eq)?,
-            waiting: merge([&old.waiting, &own.waiting, &new.waiting], OrdMap::ptr_eq)?,
-            settled: merge([&old.settled, &own.settled, &new.settled], OrdSet::ptr_eq)?,
-            writes: new.writes.clone(),
-            role_names: new.role_names.clone(),
-        };
+        let index = merge_indexes([&base.index, &staged.index, &self.index], written)?;
         // No `..` here: the changes of a block to a forgotten kind of row would vanish.
         Some(Self {
             // Others have not changed these; see `shares_structure`.
@@ -136,6 +124,11 @@ impl Catalog {
             scope: self.scope,
             locks: self.locks.clone(),
             cutoffs: self.cutoffs.clone(),
+            // The archive learns of the block's drops at its commit.
+            archives: self.archives.clone(),
+            lines: self.lines.clone(),
+            dropped_chunks: self.dropped_chunks.clone(),
+            tierings: self.tierings.clone(),
         })
     }
 
@@ -179,4 +172,25 @@ fn merge<T: Clone>([base, ours, theirs]: [&T; 3], same: fn(&T, &T) -> bool) -> O
         return Some(ours.clone());
     }
     same(base, ours).then(|| theirs.clone())
+}
+
+fn merge_indexes(
+    [old, own, new]: [&Index; 3],
+    written: OrdMap<TableId, WrittenState>,
+) -> Option<Index> {
+    Some(Index {
+        names: own.names.clone(),
+        caggs: own.caggs.clone(),
+        routine_names: own.routine_names.clone(),
+        table_chunks: own.table_chunks.clone(),
+        written,
+        corners: own.corners.clone(),
+        replicas: own.replicas.clone(),
+        // A block releases commits when it drops a chunk.
+        retained: merge([&old.retained, &own.retained, &new.retained], OrdMap::ptr_eq)?,
+        waiting: merge([&old.waiting, &own.waiting, &new.waiting], OrdMap::ptr_eq)?,
+        settled: merge([&old.settled, &own.settled, &new.settled], OrdSet::ptr_eq)?,
+        writes: new.writes.clone(),
+        role_names: new.role_names.clone(),
+    })
 }

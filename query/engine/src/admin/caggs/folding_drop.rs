@@ -6,7 +6,7 @@ use std::{
 };
 
 use hypertide_meta::catalog::{
-    CaggAmendment, CaggChange, Catalog, ChunkState, Command, DropSurvey, Outcome, RelationChange,
+    CaggAmendment, CaggChange, Catalog, Command, DropSurvey, Outcome, RelationChange,
 };
 use hypertide_planner::cagg::{cagg_state::CaggState, cagg_table::BoundCagg, range_set::RangeSet};
 use hypertide_proto::{
@@ -175,7 +175,7 @@ pub(super) async fn survey_drop(
     let reads_rows = !force
         && !written.is_empty()
         && catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
-        && written.iter().all(|chunk| chunk.state != ChunkState::Damaged);
+        && written.iter().all(|chunk| !catalog.is_lost(chunk));
     let views = match bind_freezing(frame, table).await {
         // A forced drop is the way past a broken view.
         Err(error) if force => {
@@ -235,7 +235,7 @@ pub(super) fn needed_folds(catalog: &Catalog, ids: &[ChunkId]) -> Vec<(TableId, 
     let mut lacking: BTreeMap<TableId, Vec<TimeRange>> = BTreeMap::new();
     for chunk in chunks() {
         // Without partials, the drop freezes whole buckets, whose other chunks may have changed.
-        let freezes = chunk.rows > 0 && chunk.state != ChunkState::Damaged;
+        let freezes = chunk.rows > 0 && !catalog.is_lost(chunk);
         let frozen =
             catalog.caggs_of(chunk.table).filter(|found| freezes && !found.cagg.incremental);
         for cagg in catalog.caggs_lacking(chunk).into_iter().chain(frozen) {

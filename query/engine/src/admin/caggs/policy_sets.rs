@@ -109,7 +109,9 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
         }
         let every_ms = match kind {
             PolicyKind::Refresh => REFRESH_INTERVAL_MS,
-            PolicyKind::Retention | PolicyKind::Compression => default_interval_ms(store, kind),
+            PolicyKind::Retention | PolicyKind::Compression | PolicyKind::Tiering => {
+                default_interval_ms(store, kind)
+            }
         };
         commands.push(Command::AddJob {
             table: store.id,
@@ -212,6 +214,7 @@ fn describe_policy(job: &Job, store: &Table, policy: Policy) -> Map<String, Valu
     let interval_key = match kind {
         PolicyKind::Refresh => "refresh_interval",
         PolicyKind::Compression => "compress_interval",
+        PolicyKind::Tiering => "tiering_interval",
         PolicyKind::Retention => "retention_interval",
     };
     shown.insert(interval_key.to_owned(), span_text(schedule_interval(&job.schedule)).into());

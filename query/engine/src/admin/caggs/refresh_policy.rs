@@ -74,7 +74,7 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
         refresh_newest_first: arguments.bool("refresh_newest_first")?,
     };
     if arguments.bool("include_tiered_data")?.is_some() {
-        let message = "include_tiered_data has no effect, because there is no tiered storage";
+        let message = "include_tiered_data has no effect, because every refresh reads cold chunks";
         session.notice("NOTICE", "00000", message.to_owned());
     }
     add_policy(session, frame, arguments, store, policy).await

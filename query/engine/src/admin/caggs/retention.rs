@@ -107,7 +107,7 @@ pub(crate) fn warn_of_ignored(catalog: &Catalog, table: TableId, policy: Policy)
     let views: Vec<_> = match policy.kind() {
         PolicyKind::Refresh => catalog.cagg_stored_in(table).into_iter().collect(),
         PolicyKind::Retention => catalog.caggs_of(table).collect(),
-        PolicyKind::Compression => return None,
+        PolicyKind::Compression | PolicyKind::Tiering => return None,
     };
     views.into_iter().find_map(|found| {
         describe_ignored(

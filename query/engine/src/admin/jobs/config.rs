@@ -12,7 +12,7 @@ use crate::{
     Session,
     admin::{
         descriptor::parameters::Arguments,
-        policies::{COMPRESSION, RETENTION},
+        policies::{COMPRESSION, RETENTION, TIERING},
     },
 };
 
@@ -46,6 +46,7 @@ pub(super) fn read_policy(
     let policy = match old.kind() {
         PolicyKind::Retention => RETENTION.read_policy(|key| config.take_age(key))?,
         PolicyKind::Compression => COMPRESSION.read_policy(|key| config.take_age(key))?,
+        PolicyKind::Tiering => TIERING.read_policy(|key| config.take_age(key))?,
         PolicyKind::Refresh => Policy::Refresh {
             start_offset: config.take_age("start_offset")?,
             end_offset: config.take_age("end_offset")?,

@@ -126,7 +126,7 @@ async fn do_work(session: &mut Session, job: &Job, report: &mut RunReport) -> Re
                     caggs::run_refresh_policy(session, table, policy, report.integer_now).await?
                 }
                 PolicyKind::Retention => prepare_retention(session, table, policy, report).await?,
-                PolicyKind::Compression => {}
+                PolicyKind::Compression | PolicyKind::Tiering => {}
             }
             let warning =
                 retention::warn_of_ignored(&session.engine.catalog.image().catalog, table, policy);

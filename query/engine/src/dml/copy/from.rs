@@ -133,6 +133,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
             frame.zone,
             encoding,
         )),
+        Form::Parquet => unreachable!("the parser refuses COPY FROM in this format"),
         Form::Lines(format) => {
             let mut fields = Vec::with_capacity(positions.len());
             for column in columns {

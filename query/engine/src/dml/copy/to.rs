@@ -20,7 +20,7 @@ use hypertide_sql::{
 use hypertide_system_catalog::pg_catalog::dump;
 use sqlparser::ast::{Expr, Ident, ObjectName, SelectItem, SetExpr, Statement as Ast};
 
-use super::copied_columns;
+use super::{copied_columns, parquet_format::encode_parquet};
 use crate::{
     CopyLines, CopyOut, Reply, Session,
     admin::call,
@@ -46,8 +46,12 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
     };
     let schema = rows.schema();
     let columns = schema.fields().len();
-    let Form::Lines(format) = &copy.form else {
-        return Ok(Reply::CopyOut { columns, rows: CopyOut::Binary(rows) });
+    let format = match &copy.form {
+        Form::Lines(format) => format,
+        Form::Binary => return Ok(Reply::CopyOut { columns, rows: CopyOut::Binary(rows) }),
+        Form::Parquet => {
+            return Ok(Reply::CopyOut { columns, rows: CopyOut::Parquet(encode_parquet(rows)?) });
+        }
     };
     for name in format.force_quote.iter().filter(|name| *name != "*") {
         if schema.column_with_name(name).is_none() {

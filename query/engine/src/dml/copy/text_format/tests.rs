@@ -13,7 +13,7 @@ fn format(options: &str) -> Format {
     match parse(&format!("COPY t FROM STDIN {options}"), |_| false) {
         Ok(Statement::CopyFrom(copy)) => match copy.form {
             Form::Lines(format) => format,
-            Form::Binary => panic!("{options}"),
+            Form::Binary | Form::Parquet => panic!("{options}"),
         },
         other => panic!("{options}: {other:?}"),
     }
