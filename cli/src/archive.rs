@@ -20,6 +20,7 @@ use hypertide_client::{
     output::{self, escape_to_one_line},
     remote::Remote,
 };
+use hypertide_proto::ids::ClusterId;
 use hypertide_sql::functions::quote_literal;
 use indicatif::HumanBytes;
 use serde::Deserialize;
@@ -128,12 +129,19 @@ async fn start(args: StartArgs) -> anyhow::Result<()> {
         if !matches!(location, Location::Bucket(..)) {
             return Err(usage("a folder needs no --credentials"));
         }
-        // Wrong keys must not replace those of a running archive.
-        let store =
-            hypertide_archive::Store::open(running.as_ref().unwrap_or(&location), Some(file))?;
-        store
-            .list(hypertide_archive::names::CATALOG, None, |_| Ok(()))
-            .context("try the credentials")?;
+        let store = hypertide_archive::Store::open(&location, Some(file))?;
+        // Only keys that reach a running archive may replace its own.
+        let tried = match &running {
+            Some(own) if *own != location => {
+                anyhow::bail!("the cluster has an archive at {own}; stop it first")
+            }
+            Some(_) => store.check_owner(
+                ClusterId::from_slice(&args.remote.target.status().await?.cluster)
+                    .context("the status names no cluster")?,
+            ),
+            None => store.list(hypertide_archive::names::CATALOG, None, |_| Ok(())),
+        };
+        tried.context("try the credentials")?;
         copy_credentials(file, dir)?;
         Endpoints::read(dir)?
             .unwrap_or_default()

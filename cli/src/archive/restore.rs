@@ -206,6 +206,7 @@ fn find_tables(catalog: &Catalog, names: &[String]) -> anyhow::Result<BTreeSet<T
             "table {name:?} does not exist at this moment; `hypertide archive ls` lists the drops"
         );
         ensure!(ids.len() == 1, "table {name:?} is ambiguous: {}", found.join(", "));
+        note!("fetching the rows of {}", found.concat().escape_debug());
         tables.extend(std::iter::successors(ids.first().copied(), |id| {
             catalog.cagg_stored_in(*id).map(|own| own.cagg.source)
         }));

@@ -65,6 +65,15 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
 }
 
+/// Returns the index that `archive ls` shows for the drop of a table.
+fn find_drop(from: &str, table: &str) -> String {
+    let listed = run_ok(&["archive", "ls", "--from", from, "--format", "json"]);
+    let events: Vec<Value> = serde_json::from_str(&listed).expect("it is JSON");
+    let is_drop =
+        |event: &&Value| event["table"].as_str().is_some_and(|name| name.ends_with(table));
+    events.iter().find(is_drop).expect("the drop is listed")["index"].to_string()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn moments_within_one_round_return_on_other_numbers_of_nodes() {
     let cluster = Cluster::start(1, 2);
@@ -119,14 +128,7 @@ async fn moments_within_one_round_return_on_other_numbers_of_nodes() {
     restored.check_chunks();
     drop(restored);
 
-    let events: Vec<Value> =
-        serde_json::from_str(&run_ok(&["archive", "ls", "--from", &from, "--format", "json"]))
-            .unwrap();
-    let index = events
-        .iter()
-        .find(|event| event["table"].as_str().is_some_and(|name| name.ends_with(".m")))
-        .unwrap()["index"]
-        .to_string();
+    let index = find_drop(&from, ".m");
     let (_restored, client) =
         restore(&from, &["--access", "1", "--data", "1", "--before", &index, "--table", "m"]).await;
     assert_eq!(format_answer(&client, SUMS).await, second);
@@ -178,7 +180,9 @@ async fn a_lost_disk_is_repaired_only_as_far_as_the_archive_is_complete() {
 async fn an_outage_and_a_new_leader_leave_no_gap_and_old_objects_expire() {
     let cluster = Cluster::start(3, 1);
     let (from, away) = (folder_of(&cluster), cluster.dir().join("away"));
-    archive(&cluster, &["start", "--every", "1s"]);
+    let inside = cluster.dir().join("d1/spill/x").display().to_string();
+    assert!(refusal(&cluster, &["start", "--to", &inside]).contains("directory of a node"));
+    archive(&cluster, &["start"]);
     archive(&cluster, &["sync"]);
     fs::rename(&from, &away).unwrap();
     fill(&cluster.connect("a1").await).await;
@@ -190,7 +194,7 @@ async fn an_outage_and_a_new_leader_leave_no_gap_and_old_objects_expire() {
     assert_eq!(lines().len(), 3);
     execute(&cluster.connect("a1").await, "SELECT drop_chunks('m', timestamptz '2020-01-03Z')")
         .await;
-    archive(&cluster, &["start", "--keep", "2s"]);
+    archive(&cluster, &["start", "--every", "1s", "--keep", "2s"]);
     cluster.wait_for("the expiry", |_| lines().len() == 1);
     archive(&cluster, &["stop"]);
     assert!(refusal(&cluster, &["start"]).contains("an earlier archive"));

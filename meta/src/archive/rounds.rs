@@ -109,7 +109,7 @@ impl Archiver {
         }
         let store = unblock(move || {
             location.parse::<Location>()?.create_folder()?;
-            stores.open(&location).and_then(|store| store.claim(cluster).map(|()| store))
+            stores.open_new(&location).and_then(|store| store.claim(cluster).map(|()| store))
         })
         .await?;
         let disks = Vec::from_iter(
@@ -135,8 +135,14 @@ impl Archiver {
         let Some(cut) = archive.cut else { return Ok(image) };
         let (store, timeline) = (store.clone(), archive.timeline.clone());
         let log = self.node.member()?.leader.group().log_reader();
-        self.report(unblock(move || log_objects::write_round(&store, &log, timeline, &cut)).await?)
-            .await
+        let cluster = self.node.member()?.leader.group().cluster();
+        let written = unblock(move || {
+            let report = log_objects::write_round(&store, &log, timeline, &cut)?;
+            // A folder may have lost its mount meanwhile.
+            store.check_owner(cluster)?;
+            Ok(report)
+        });
+        self.report(written.await?).await
     }
 
     /// Copies all commits of an image. After an error, it goes on with the other chunks.
@@ -175,7 +181,10 @@ impl Archiver {
                 rand::random::<u32>(),
             )
         });
-        let mut failure = RpcError::new(Code::NotFound, "no disk has its last commits");
+        let mut failure = RpcError::new(
+            Code::NotFound,
+            "no disk has its last commits; see `hypertide chunk ls`, or drop its table",
+        );
         let parent = image.catalog.current_line(end.chunk).map(|own| LayerEnd {
             line: own.id,
             layer: own.tip,

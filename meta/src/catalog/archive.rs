@@ -45,6 +45,7 @@ pub struct ArchiveSettings {
 
 /// The use that a cluster makes of an archive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ArchivePhase {
     /// The nodes have not shown yet that they can use the location.
     #[default]

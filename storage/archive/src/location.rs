@@ -65,6 +65,7 @@ impl FromStr for Location {
         };
         match text.split_once("://") {
             _ if text.is_empty() || text.contains(char::is_control) => Err(invalid()),
+            None if text.to_ascii_lowercase().starts_with("s3:") => Err(invalid()),
             None => Ok(Self::Folder(text.into())),
             Some(("s3", rest)) if !rest.contains(['?', '#', '@']) => {
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));

@@ -226,7 +226,7 @@ impl fmt::Debug for Store {
 /// The bucket that a node has used last, with its connections. It follows changes of the node's credentials.
 #[derive(Debug)]
 pub struct StoreCache {
-    credentials: PathBuf,
+    dir: PathBuf,
     /// The store, and the hash of the credentials that it has.
     last: Mutex<Option<(Store, u128)>>,
 }
@@ -235,14 +235,29 @@ impl StoreCache {
     /// Creates the cache of the node with this directory.
     #[must_use]
     pub fn new(dir: &Path) -> Self {
-        Self { credentials: dir.join(CREDENTIALS_FILE), last: Mutex::default() }
+        Self { dir: dir.to_owned(), last: Mutex::default() }
+    }
+
+    /// Returns the store for a new archive. Refuses a folder in the node's directory, where the node may delete it.
+    pub fn open_new(&self, location: &str) -> Result<Store, Error> {
+        let store = self.open(location)?;
+        let resolve = |path: &Path| path.canonicalize().map_err(|error| unavailable(&error));
+        match &store.location {
+            Location::Folder(folder) if resolve(folder)?.starts_with(resolve(&self.dir)?) => {
+                Err(Error::Refused(format!(
+                    "{location} lies in the directory of a node; choose another folder"
+                )))
+            }
+            _ => Ok(store),
+        }
     }
 
     /// Returns the store at a location.
     pub fn open(&self, location: &str) -> Result<Store, Error> {
         let location: Location = location.parse()?;
+        let credentials = self.dir.join(CREDENTIALS_FILE);
         // Opening reports a file that it needs and cannot read.
-        let hash = std::fs::read(&self.credentials)
+        let hash = std::fs::read(&credentials)
             .ok()
             .map(|text| xxh3_128(&text))
             .filter(|_| matches!(location, Location::Bucket(..)));
@@ -252,7 +267,7 @@ impl StoreCache {
         {
             return Ok(store.clone());
         }
-        let store = Store::open(&location, Some(&self.credentials))?;
+        let store = Store::open(&location, Some(&credentials))?;
         *last() = hash.map(|hash| (store.clone(), hash));
         Ok(store)
     }

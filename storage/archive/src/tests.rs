@@ -94,8 +94,15 @@ fn refusals_do_not_repeat_keys() {
         );
     }
     assert!(matches!(Store::open(&bucket, None), Err(Error::Refused(_))));
-    for text in ["", "s3://", "s3://k:HIDDEN@b", "s3://b/p?secret=HIDDEN", "gs://b", "s3://b/../c"]
-    {
+    for text in [
+        "",
+        "s3:/b/p",
+        "s3://",
+        "s3://k:HIDDEN@b",
+        "s3://b/p?secret=HIDDEN",
+        "gs://b",
+        "s3://b/../c",
+    ] {
         assert!(!text.parse::<Location>().unwrap_err().to_string().contains("HIDDEN"));
     }
     assert_eq!(

@@ -44,7 +44,7 @@ impl Service {
                     return Ok(store
                         .archive()
                         .stores
-                        .open(&request.location)?
+                        .open_new(&request.location)?
                         .check_owner(cluster)
                         .map(|()| ArchiveReply::default())?);
                 }
@@ -126,7 +126,7 @@ fn upload(
         return Err(RpcError::new(Code::Stale, "its deleted rows are not purged yet").into());
     }
     let store = chunks.archive().stores.open(&request.location)?;
-    // A folder whose mount is gone would take the layer, too.
+    // A folder whose mount is gone, now or during the write, would take the layer, too.
     store.check_owner(cluster)?;
     let (line, parent) =
         if outgoing.start.whole { (request.new_line, 0) } else { (request.line, request.tip) };
@@ -136,6 +136,7 @@ fn upload(
     let layer = uuid::Uuid::new_v4().as_u64_pair().0;
     let bytes =
         outgoing.write_layer(&store, names::layer(&names::line(chunk, line), layer, parent))?;
+    store.check_owner(cluster)?;
     Ok(ArchiveReply {
         csn: end.csn.0,
         chain: pieces::hash_bytes(end.chain),

@@ -110,6 +110,7 @@ fn several_workers_flush_and_merge_all_chunks() {
             .into();
         decisions[0].fate = Fate::Committed { csn: Csn(seq), links };
         store.decide(&decisions[..1]).expect("it is decided");
+        store.inner.journal_now(Vec::new()).expect("the decision is durable");
         flush::flush_together(&store.inner, &chunks);
         assert!(chunks.iter().all(|chunk| file(&store, *chunk).manifest().flushed.csn == Csn(seq)));
     }

@@ -87,6 +87,13 @@ async fn a_bucket_takes_the_archive_cold_chunks_and_an_export() {
         &cluster,
         &["start", "--to", to, "--credentials", &file, "--every", "1s", "--keep", "2s"],
     );
+    let (_other_server, other_port) = S3Server::start();
+    let (other, keys) = (format!("{file}.other"), fs::read_to_string(&file).unwrap());
+    fs::write(&other, keys.replace(&format!(":{port}"), &format!(":{other_port}"))).unwrap();
+    for (to, cause) in [(to, "is missing"), ("s3://metrics/new", "stop it first")] {
+        assert!(refusal(&cluster, &["start", "--to", to, "--credentials", &other]).contains(cause));
+    }
+    assert_eq!(fs::read_to_string(cluster.dir().join("d1/archive-credentials")).unwrap(), keys);
     execute(&client, "SELECT compress_chunk(c) FROM show_chunks('m') c").await;
     execute(&client, TIER).await;
     wait_for_answer(&client, COLD, "3\n").await;

@@ -37,6 +37,8 @@ pub(super) async fn collect_names(cluster: &Cluster) -> NameSet {
     }
     succeed(&mut command_on(cluster, "bench load --hosts 2 --rows 10"));
     succeed(command_on(cluster, "backup create --to").arg(cluster.dir().join("backup")));
+    succeed(&mut command_on(cluster, "archive start"));
+    succeed(&mut command_on(cluster, "archive sync"));
     let mut names = NameSet::new();
     add_listings(cluster, &mut names);
     for file in ["endpoints.json", "a1/endpoints.json", "d1/endpoints.json", "backup/manifest.json"]
@@ -75,6 +77,7 @@ fn add_listings(cluster: &Cluster, names: &mut NameSet) {
         let Some(command) = line.strip_suffix(" --format value json") else { continue };
         let command = command.trim_start_matches("hypertide ");
         let arguments = match command {
+            "archive ls" => &format!("--from {}/archive", cluster.dir().display()),
             "bench query" => "constant --runs 1 --warmup 0",
             "chunk check" => "--all",
             "sql" => "-c VALUES(1)",

@@ -83,26 +83,9 @@ impl World {
                 return Some(self.upload(cluster, chunk, is_base));
             }
             LeaderStep::Put(name, object) => {
-                drop(self.objects.stored.entry(name).or_insert(object))
+                self.objects.stored.entry(name).or_insert(object);
             }
-            LeaderStep::Record(mut layer) => {
-                if let Some(line) = cluster
-                    .catalog()
-                    .current_line(layer.end.chunk)
-                    .filter(|_| layer.parent != 0 && self.has(Flaw::AnyParent))
-                {
-                    (layer.line, layer.parent) = (line.id, line.tip);
-                }
-                if let Some(chunk) = cluster
-                    .catalog()
-                    .chunk(layer.end.chunk)
-                    .filter(|_| self.has(Flaw::LostCommitsKept))
-                    && chunk.lost.iter().any(|loss| loss.up_to == layer.end.csn)
-                {
-                    layer.end = chunk.end();
-                }
-                cluster.report(ArchiveReport::Uploaded(vec![layer]));
-            }
+            LeaderStep::Record(layer) => self.record(cluster, layer),
             LeaderStep::Cut(began, ends) => {
                 let (token, then) = (self.random.random(), &cluster.log[began.index as usize]);
                 let has_checkpoint =
@@ -135,6 +118,23 @@ impl World {
             }
         }
         Some(Vec::new())
+    }
+
+    fn record(&self, cluster: &mut ModelCluster, mut layer: Layer) {
+        if let Some(line) = cluster
+            .catalog()
+            .current_line(layer.end.chunk)
+            .filter(|_| layer.parent != 0 && self.has(Flaw::AnyParent))
+        {
+            (layer.line, layer.parent) = (line.id, line.tip);
+        }
+        if let Some(chunk) =
+            cluster.catalog().chunk(layer.end.chunk).filter(|_| self.has(Flaw::LostCommitsKept))
+            && chunk.lost.iter().any(|loss| loss.up_to == layer.end.csn)
+        {
+            layer.end = chunk.end();
+        }
+        cluster.report(ArchiveReport::Uploaded(vec![layer]));
     }
 
     fn upload(

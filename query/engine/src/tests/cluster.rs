@@ -158,6 +158,18 @@ impl Cluster {
         self.runtime.block_on(future)
     }
 
+    /// Polls a future once while the nodes stand still, so that it stops at its first request.
+    pub(crate) fn poll_alone<F: Future>(&self, future: F) -> Option<F::Output> {
+        let hold_worker = |_| {
+            let (hold, held) = std::sync::mpsc::sync_channel(0);
+            self.runtime.spawn(async move { held.iter().count() });
+            hold.send(()).expect("a worker has taken the task");
+            hold
+        };
+        let _holds = Vec::from_iter((0..self.runtime.metrics().num_workers()).map(hold_worker));
+        self.block_on(futures::future::poll_immediate(future))
+    }
+
     /// Runs a statement and returns its output, including notices and errors. Text after ` <<< ` is the data of a COPY.
     pub(crate) fn run(&self, session: &mut Session, sql: &str) -> String {
         let (sql, data) = match sql.split_once(" <<< ") {

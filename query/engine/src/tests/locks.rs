@@ -175,7 +175,7 @@ fn a_commit_waits_for_a_fence_that_its_node_has_not_seen() {
         cluster.engine.locks.end_writer(table, writer.locks.session_number());
         let mut commit = Box::pin(writer.end_together());
         // The commit has looked for fences, and waits for its data node.
-        assert!(cluster.block_on(futures::future::poll_immediate(&mut commit)).is_none());
+        assert!(cluster.poll_alone(&mut commit).is_none());
         run(cluster, &mut holder, "BEGIN; LOCK t");
         thread::scope(|scope| {
             if expected.is_ok() {

@@ -203,6 +203,7 @@ impl Meta for Access {
                 definitions: script.definitions.clone(),
                 revoked: script.revoked.clone(),
                 cluster_version: script.cluster_version.0,
+                ..HeartbeatReply::default()
             }))
         })
     }
