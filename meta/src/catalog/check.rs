@@ -42,7 +42,6 @@ impl Catalog {
         self.check_nodes()?;
         self.check_boxes()?;
         self.check_decisions()?;
-        self.check_write_ids()?;
         self.check_runs()?;
         self.check_orders()?;
         self.check_jobs()?;
@@ -311,16 +310,6 @@ impl Catalog {
             let chunk = self.chunks.get(id);
             let behind = chunk.is_some_and(|chunk| tail.floor <= chunk.last_csn);
             hold(RULE, behind, || format!("{id} {tail}"))?;
-        }
-        Ok(())
-    }
-
-    /// No two write ids name the same commit.
-    fn check_write_ids(&self) -> Check {
-        const RULE: &str = "a commit has one write id";
-        let mut commits = BTreeSet::new();
-        for (id, write) in &self.writes {
-            hold(RULE, commits.insert(write.csn), || format!("{id} csn={}", write.csn))?;
         }
         Ok(())
     }

@@ -182,6 +182,13 @@ fn roles_and_certificates_that_break_a_rule_are_found() {
 }
 
 #[test]
+fn the_write_ids_of_a_group_may_share_a_commit() {
+    let mut catalog = whole();
+    catalog.writes.get_mut(&WriteId([2; 16])).unwrap().csn = Csn(7);
+    assert_eq!(catalog.check(), Ok(()));
+}
+
+#[test]
 fn transactions_that_break_a_rule_are_found() {
     let rule = "decisions agree with chunks";
     let second = TxnId { access: AccessId(1), boot: Boot(1), seq: 2 };
@@ -197,9 +204,6 @@ fn transactions_that_break_a_rule_are_found() {
     harm(|csn, prev| *prev = *csn);
     assert_broken(rule, |catalog| {
         catalog.tails.entry(ChunkId(2)).or_default().floor = Csn(99);
-    });
-    assert_broken("a commit has one write id", |catalog| {
-        catalog.writes.get_mut(&WriteId([2; 16])).unwrap().csn = Csn(7);
     });
     let runs = "runs of ended transactions are maximal and of living boots";
     let run = |ended: &[(u64, u64, u64)]| {
