@@ -47,14 +47,17 @@ pub(super) fn balance_buckets(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Buck
 
 /// Gives the buckets of drained and lost nodes to the lightest nodes, so that the copies of their chunks stay together.
 pub(crate) fn vacate_nodes(scene: &Scene<'_>, index: &ChunkIndex) -> Option<Action> {
-    let mut leaving = scene.catalog.data_nodes().filter(|node| {
+    let leaving = scene.catalog.data_nodes().filter(|node| {
         let is_lost = node.health == Health::Down && scene.lost.contains(&node.id());
         (node.draining || is_lost) && index.sizes.buckets.assigned_bytes.of(node.id()) > 0
     });
-    leaving.find_map(|node| {
-        let moves = BucketLayout::new(scene, index).vacate_node(node.id());
-        (!moves.is_empty()).then_some(Action::MoveBuckets { moves, reason: Reason::Drain })
-    })
+    let mut layout = None;
+    // One plan serves a whole zone: repairs wait for it, and each plan visits all their chunks.
+    for node in leaving {
+        layout.get_or_insert_with(|| BucketLayout::new(scene, index)).vacate_node(node.id());
+    }
+    let moves = layout?.moves;
+    (!moves.is_empty()).then_some(Action::MoveBuckets { moves, reason: Reason::Drain })
 }
 
 /// The assignment of the buckets that hold rows, after the moves planned so far.
@@ -95,14 +98,14 @@ impl<'a> BucketLayout<'a> {
     }
 
     /// Moves the buckets of a node away, the largest first.
-    fn vacate_node(mut self, from: NodeId) -> Vec<BucketMove> {
+    fn vacate_node(&mut self, from: NodeId) {
         let held = self.buckets.iter().map(|(bucket, parts)| {
             let parts = parts.iter().filter(|part| part.nodes.contains(&from));
             (Reverse(parts.map(|part| part.bytes).sum::<u64>()), *bucket)
         });
         let mut held: Vec<_> = held.filter(|(bytes, _)| bytes.0 > 0).collect();
         held.sort_unstable();
-        for (_, bucket) in held.into_iter().take(MOVES_MAX) {
+        for (_, bucket) in held.into_iter().take(MOVES_MAX - self.moves.len()) {
             let balance = NodeBalance::of(self.scene, &self.loads);
             let moves = balance.nodes().map(|to| BucketMove { bucket, from, to });
             // The lightest of the nodes that can take the most of it.
@@ -111,7 +114,6 @@ impl<'a> BucketLayout<'a> {
                 self.apply(one);
             }
         }
-        self.moves
     }
 
     /// Returns the best step that relieves the heaviest node or fills the lightest.

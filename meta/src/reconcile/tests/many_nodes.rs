@@ -9,6 +9,17 @@ use crate::reconcile::plan::CHUNK_BYTES_MAX;
 
 const GIB_IN_KIB: u64 = 1 << 20;
 
+/// The work that followed an event.
+#[derive(Debug, Default)]
+struct SimulatedWork {
+    repairs: usize,
+    moves: usize,
+    /// Number of nodes that sent or received.
+    nodes: usize,
+    plans_before_first_copy: usize,
+    longest_plan: Duration,
+}
+
 impl Bench {
     /// Neighbours by name share one of three zones.
     fn in_zones(nodes: u64) -> Self {
@@ -55,25 +66,27 @@ impl Bench {
         chunks.remove(0)
     }
 
-    /// Performs all wanted copies at once, until none is left. Prints their figures, and returns their number and that of their nodes.
-    fn simulate(&mut self, event: &str) -> (usize, usize) {
-        let (mut copies, mut longest) = (BTreeMap::<NodeId, usize>::new(), Duration::ZERO);
+    /// Performs all wanted copies at once, until none is left, and prints their figures.
+    fn simulate(&mut self, event: &str) -> SimulatedWork {
+        let (mut copies, mut work) = (BTreeMap::<NodeId, usize>::new(), SimulatedWork::default());
         for _ in 0..100_000 {
             let began = Instant::now();
             self.index.borrow_mut().update(&self.scene());
             let actions = plan_unsettled(&self.scene(), &self.index.borrow(), usize::MAX);
-            longest = longest.max(began.elapsed());
+            work.longest_plan = work.longest_plan.max(began.elapsed());
+            work.plans_before_first_copy += usize::from(copies.is_empty());
             if actions.is_empty() {
-                let (all, most) =
-                    (copies.values().sum::<usize>() / 2, copies.values().max().unwrap_or(&0));
+                work.nodes = copies.len();
                 eprintln!(
-                    "{event}: longest plan {longest:.1?}; {all} GiB copied by {} nodes, at most {most} by one",
-                    copies.len()
+                    "{event}: {work:.1?}, at most {} copies by one node",
+                    copies.values().max().unwrap_or(&0)
                 );
-                return (all, copies.len());
+                return work;
             }
             for action in actions {
-                if let Action::Join { source, target, .. } = action {
+                if let Action::Join { source, target, reason, .. } = action {
+                    *if reason == Reason::Repair { &mut work.repairs } else { &mut work.moves } +=
+                        1;
                     [source, target]
                         .iter()
                         .for_each(|rid| *copies.entry(rid.node).or_default() += 1);
@@ -102,21 +115,24 @@ fn a_large_cluster_moves_only_what_it_must() {
     bench.add_table(2, slices, &vec![GIB_IN_KIB; nodes as usize * 4]);
     let share = slices as usize * 8;
     print_memory("catalog and reports");
-    assert_eq!(bench.simulate("a new leader").0, 0);
+    assert_eq!(bench.simulate("a new leader").nodes, 0);
     print_memory("with the leader's index");
     bench.simulate("at rest");
     bench.add_node_in(Some("2".to_owned()));
-    assert!((share * 3 / 4..=share).contains(&bench.simulate("a node is added").0));
+    assert!((share * 3 / 4..=share).contains(&bench.simulate("a node is added").moves));
     let held = bench.seen[&NodeId(nodes / 2)].chunks.len();
     bench.lose(nodes / 2);
-    let (copies, helpers) = bench.simulate("a node is lost");
+    let work = bench.simulate("a node is lost");
+    // A light node cannot take a bucket whose other replica is in its zone, and gets another one.
     assert!(
-        copies <= held && helpers >= 10,
-        "{copies} copies for {held} replicas by {helpers} nodes"
+        work.repairs == held && work.moves <= slices as usize && work.nodes >= 10,
+        "{held}: {work:?}"
     );
     (1..=nodes.div_ceil(3)).for_each(|node| bench.lose(node));
     assert_eq!(bench.catalog.standings(|_| false).unavailable, 0);
-    assert!(bench.simulate("a zone is lost").0 <= share * nodes as usize * 2 / 5);
+    let work = bench.simulate("a zone is lost");
+    assert!(work.repairs + work.moves <= share * nodes as usize * 2 / 5);
+    assert_eq!(work.plans_before_first_copy, 2);
     bench.assert_spread(2);
     assert!(bench.scattered().iter().all(|chunk| chunk.pin.is_some()));
 }
