@@ -224,6 +224,19 @@ impl Fleet {
         }
     }
 
+    /// Corrects the report of a replica that a whole copy has replaced. The old one may have been corrupt, or have applied a
+    /// transaction of which it missed a part, and the copy can be in sync before the next report.
+    pub(crate) fn note_replaced(&self, rid: Rid, copy: crate::catalog::Held) {
+        self.with_heard(rid, |heard| {
+            heard.damaged.remove(&copy.chunk);
+            if let Some(seen) =
+                heard.chunks.get_mut(&copy.chunk).filter(|seen| seen.csn == copy.csn)
+            {
+                seen.chain = copy.chain;
+            }
+        });
+    }
+
     /// Frees what is kept for disks that are silent at `now`: the whole report if the catalog no longer has the disk, and
     /// otherwise the old catalog that its last search holds.
     pub(crate) fn release_silent(&self, catalog: &Catalog, now: Instant) {
@@ -513,6 +526,23 @@ mod tests {
         );
         fleet.release_silent(&catalog, heard + SILENCE_MAX);
         assert_eq!(fleet.damaged(), []);
+    }
+
+    #[test]
+    fn a_whole_copy_does_not_inherit_the_report_of_the_old_replica() {
+        let fleet = Fleet::default();
+        assert!(
+            fleet.hear(
+                rid(1),
+                HeartbeatRequest { damaged: vec![1, 2], ..heartbeat(true, &[(1, 5)]) }
+            )
+        );
+        fleet.note_replaced(
+            rid(1),
+            crate::catalog::Held { chunk: ChunkId(1), csn: Csn(5), chain: 77 },
+        );
+        assert_eq!(fleet.damaged(), [(ChunkId(2), rid(1))]);
+        assert_eq!(fleet.seen_replica(rid(1), ChunkId(1)).unwrap().chain, 77);
     }
 
     #[test]

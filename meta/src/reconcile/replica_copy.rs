@@ -236,7 +236,14 @@ impl Copy<'_> {
         });
         let mut client = self.node.config().channels.storage(&address_of(&image, self.target)?)?;
         drop(image);
-        Ok(client.catch_up(request).await?.into_inner())
+        let reply = client.catch_up(request).await?.into_inner();
+        if reply.whole {
+            self.node.fleet().note_replaced(
+                self.target,
+                held(chunk.id, reply.reached_csn, &reply.reached_chain)?,
+            );
+        }
+        Ok(reply)
     }
 
     /// Proposes a command and waits until this node has applied it.
