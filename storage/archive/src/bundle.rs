@@ -221,7 +221,7 @@ impl<'a> BundleReader<'a> {
         if count <= self.current.len() {
             return Ok(self.current.split_to(count));
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(count.min(PART_BYTES));
         while bytes.len() < count {
             if !self.fill()? {
                 return Err(Error::Damaged(
@@ -251,6 +251,8 @@ impl<'a> BundleReader<'a> {
         if !self.current.is_empty() {
             return Ok(true);
         }
+        // Even an empty rest may hold the memory of its part.
+        self.current = Bytes::new();
         let Trailer { body, hashes } = &self.trailer;
         let wanted =
             self.next_part + self.gets.len()..hashes.len().min(self.next_part + 1 + PARTS_AHEAD);

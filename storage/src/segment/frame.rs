@@ -57,8 +57,15 @@ impl Address {
 
 /// Wraps a body in a frame.
 pub(super) fn wrap(address: Address, shape: &Shape, body: &[u8]) -> Vec<u8> {
-    let Address { key, column, block } = address;
     let mut out = Vec::with_capacity(FRAME_BYTES + body.len());
+    append(&mut out, address, shape, body);
+    out
+}
+
+/// Appends the frame that [`wrap`] returns.
+pub(super) fn append(out: &mut Vec<u8>, address: Address, shape: &Shape, body: &[u8]) {
+    let Address { key, column, block } = address;
+    let start = out.len();
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_le_bytes());
     out.push(shape.encoding);
@@ -68,11 +75,10 @@ pub(super) fn wrap(address: Address, shape: &Shape, body: &[u8]) -> Vec<u8> {
     for number in [column, block, shape.rows, shape.nulls, shape.body_bytes, shape.value_bytes] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    hypertide_proto::self_check_eq!(out.len(), HEAD_BYTES);
+    hypertide_proto::self_check_eq!(out.len(), start + HEAD_BYTES);
     out.extend_from_slice(body);
-    let checksum = xxhash_rust::xxh3::xxh3_64(&out);
+    let checksum = xxhash_rust::xxh3::xxh3_64(out.split_at(start).1);
     out.extend_from_slice(&checksum.to_le_bytes());
-    out
 }
 
 /// The reason why a frame is refused.

@@ -71,7 +71,7 @@ fn rename_blocks(
         let frame = frame.ok_or_else(|| damaged("the extent ends early"))?;
         let old = Address::block(from, *column, *block);
         let (shape, body) = frame::unwrap(old, frame)?;
-        out.extend(frame::wrap(Address::block(to, *column, *block), &shape, body));
+        frame::append(&mut out, Address::block(to, *column, *block), &shape, body);
     }
     if out.len() == bytes.len() {
         Ok(out)

@@ -22,7 +22,9 @@ use crate::{
 };
 
 /// Larger than for a file that is only read, because it buffers the uncommitted writes.
-const CACHE_BYTES: usize = 16 << 20;
+const CACHE_BYTES: usize = 4 << 20;
+/// Bytes after which the file leaves the page cache. The disk then writes beside the copy, and chunks in use stay cached.
+const WRITE_BACK_BYTES: u64 = 16 << 20;
 
 /// A file under construction. It is deleted if it is dropped before it is complete.
 pub(super) struct Builder {
@@ -106,6 +108,14 @@ impl Builder {
 
     /// Writes an extent of the next segment.
     pub(super) fn extent(&mut self, number: u32, bytes: &[u8]) -> Result<(), Error> {
+        if self.bytes % WRITE_BACK_BYTES + bytes.len() as u64 >= WRITE_BACK_BYTES
+            && let Err(error) = self.inner.files.disk().forget_cached(self.new.path())
+        {
+            tracing::debug!(
+                "cannot drop the copy of chunk {} from the page cache: {error}",
+                self.chunk
+            );
+        }
         self.put(tables::EXTENTS, &tables::extent_key(self.segments, number), bytes)
     }
 
