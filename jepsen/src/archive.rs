@@ -30,6 +30,7 @@ const SYNC: &str = "SELECT hypertide_archive_sync()";
 pub(crate) struct ArchiveLoad {
     tasks: JoinSet<()>,
     moments: mpsc::UnboundedReceiver<Moment>,
+    recorded: Vec<Moment>,
 }
 
 impl ArchiveLoad {
@@ -50,20 +51,25 @@ impl ArchiveLoad {
         let mut tasks = JoinSet::new();
         tasks.spawn(tier_chunks(Arc::clone(cluster), seed));
         tasks.spawn(record_moments(Arc::clone(cluster), clock, sender));
-        Ok(Self { tasks, moments })
+        Ok(Self { tasks, moments, recorded: Vec::new() })
     }
 
-    /// Ends the tasks.
-    pub(crate) fn stop(&mut self) {
+    /// Ends the tasks, once they have recorded enough moments. The clients must still write, so that the moments differ.
+    pub(crate) async fn stop(&mut self) {
+        let deadline = tokio::time::Instant::now() + LIMIT;
+        while (self.recorded.len() < MOMENTS || !self.moments.is_empty())
+            && let Ok(Some(moment)) = tokio::time::timeout_at(deadline, self.moments.recv()).await
+        {
+            self.recorded.push(moment);
+            self.recorded.dedup_by_key(|moment| moment.content.snapshot);
+        }
         self.tasks.abort_all();
     }
 
     /// Verifies the archive, and restores some of the moments outside its gaps.
-    pub(crate) async fn end(mut self, cluster: &Cluster, config: &Config) -> ArchiveEvidence {
+    pub(crate) async fn end(self, cluster: &Cluster, config: &Config) -> ArchiveEvidence {
         let mut found = ArchiveEvidence::default();
-        let mut moments: Vec<Moment> =
-            std::iter::from_fn(|| self.moments.try_recv().ok()).collect();
-        moments.dedup_by_key(|moment| moment.content.snapshot);
+        let mut moments = self.recorded;
         match verify_archive(cluster, Path::new(&config.binary)).await {
             Ok(gaps) => found.gaps = gaps,
             Err(error) => found.errors.push(format!("{error:#}")),

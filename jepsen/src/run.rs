@@ -147,8 +147,10 @@ impl Run {
         let micros = || u64::try_from(clock.elapsed().as_micros()).unwrap_or(u64::MAX);
         let healed_us = micros();
         tokio::time::sleep(Duration::from_secs(RECOVERY_SECONDS)).await;
+        if let Some(archive) = &mut archive {
+            archive.stop().await;
+        }
         load.stop();
-        archive.iter_mut().for_each(ArchiveLoad::stop);
         saving.iter().for_each(Saving::stop);
         missing.extend(wait_all(&mut clients).await.err().map(|error| format!("{error:#}")));
         let stopped_us = micros();

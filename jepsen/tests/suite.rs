@@ -111,6 +111,12 @@ fn grouped_and_buffered_appends_survive_cancels_and_pauses() {
     assert!(results["checked"]["C27"].as_u64() > Some(0), "{results}");
 }
 
+#[test]
+fn moments_are_restored_after_an_outage_of_the_store() {
+    let results = scenario("mixed", "store", FIXED_SEED, &["--each-fault"]);
+    assert!(results["checked"]["C37"].as_u64() > Some(0), "{results}");
+}
+
 /// Returns kind and planned target of each fault of a run.
 fn faults_of(dir: &Path) -> Vec<(Value, Value)> {
     let text = std::fs::read_to_string(dir.join("schedule.jsonl")).expect("it was written");
