@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long, value_name = "DIR_OR_URL")]
     to: Location,
     /// Export only the rows that satisfy this SQL condition.
-    #[arg(long = "where", value_name = "CONDITION")]
+    #[arg(long = "where", value_name = "CONDITION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     filter: Option<String>,
     /// File with the endpoint, region, key and secret for S3.
     #[arg(long, env = "HYPERTIDE_ARCHIVE_CREDENTIALS", value_name = "FILE")]
