@@ -43,8 +43,10 @@ impl ClusterVersion {
     pub const MANY_NODES: Self = Self(9);
     /// The archive, cold chunks, and a rate for repairs.
     pub const ARCHIVE: Self = Self(10);
+    /// Row security, notifications, composite types, aggregates of users, ranges and bit strings.
+    pub const APPLICATIONS: Self = Self(11);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::ARCHIVE;
+    pub const CURRENT: Self = Self::APPLICATIONS;
 
     /// Returns the version after this one.
     #[must_use]
