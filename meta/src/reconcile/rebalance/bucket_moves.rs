@@ -108,8 +108,11 @@ impl<'a> BucketLayout<'a> {
         for (_, bucket) in held.into_iter().take(MOVES_MAX - self.moves.len()) {
             let balance = NodeBalance::of(self.scene, &self.loads);
             let moves = balance.nodes().map(|to| BucketMove { bucket, from, to });
-            // The lightest of the nodes that can take the most of it.
-            let best = moves.min_by_key(|one| Reverse(self.weigh_move(*one)));
+            // The lightest of the nodes that can take the most of it. Those in the same zone come last, since any bucket fits them.
+            let zone = |node| self.scene.catalog.data_node(node).map(|own| &own.zone);
+            let best = moves.min_by_key(|one| {
+                (Reverse(self.weigh_move(*one)), self.loads.of(one.to), zone(one.to) == zone(from))
+            });
             if let Some(one) = best.filter(|one| self.weigh_move(*one) > 0) {
                 self.apply(one);
             }

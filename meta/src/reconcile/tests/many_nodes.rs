@@ -123,11 +123,7 @@ fn a_large_cluster_moves_only_what_it_must() {
     let held = bench.seen[&NodeId(nodes / 2)].chunks.len();
     bench.lose(nodes / 2);
     let work = bench.simulate("a node is lost");
-    // A light node cannot take a bucket whose other replica is in its zone, and gets another one.
-    assert!(
-        work.repairs == held && work.moves <= slices as usize && work.nodes >= 10,
-        "{held}: {work:?}"
-    );
+    assert!(work.repairs == held && work.moves == 0 && work.nodes >= 10, "{held}: {work:?}");
     (1..=nodes.div_ceil(3)).for_each(|node| bench.lose(node));
     assert_eq!(bench.catalog.standings(|_| false).unavailable, 0);
     let work = bench.simulate("a zone is lost");
