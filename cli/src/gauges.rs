@@ -7,13 +7,18 @@ use std::{
 };
 
 use hypertide_meta::{CatalogWriter, MetaNode};
-use hypertide_proto::{tls::Identity, version::ClusterVersion};
+use hypertide_proto::{process_usage, tls::Identity, version::ClusterVersion};
 use hypertide_storage::{ChunkReport, DataNode};
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 /// Names and descriptions of the gauges.
-const GAUGES: [(&str, &str); 30] = [
+const GAUGES: [(&str, &str); 32] = [
+    ("process_resident_memory_bytes", "Resident memory of the process"),
+    (
+        "hypertide_last_backup_timestamp_seconds",
+        "Unix time at which the last backup of the whole cluster ended; 0 without one",
+    ),
     ("hypertide_program_version", "Newest cluster version that the program of this node supports"),
     ("hypertide_cluster_version", "Cluster version in the catalog"),
     ("hypertide_catalog_differs", "1 if the catalog of another access node differs from this one"),
@@ -70,8 +75,12 @@ const COUNTERS: [(&str, &str); 7] = [
     ("hypertide_scrubbed_bytes_total", "Bytes verified by the scrub"),
 ];
 
+const CPU_SECONDS: &str = "process_cpu_seconds_total";
+const CPU_MEANING: &str = "Processor time of the process, in user and system mode";
+
 /// Registers the descriptions of all gauges and counters.
 pub(crate) fn describe() {
+    describe_counter!(CPU_SECONDS, CPU_MEANING);
     for (name, meaning) in GAUGES {
         describe_gauge!(name, meaning);
     }
@@ -82,6 +91,19 @@ pub(crate) fn describe() {
     for (name, meaning) in COUNTERS {
         describe_counter!(name, meaning);
     }
+}
+
+/// Updates the memory of the process, and returns the lines for its processor time: the recorder's counters have no fractions.
+pub(crate) fn render_process() -> String {
+    if let Some(bytes) = process_usage::resident_bytes() {
+        gauge!("process_resident_memory_bytes").set(bytes as f64);
+    }
+    let Some(seconds) = process_usage::cpu_seconds(std::process::id()) else {
+        return String::new();
+    };
+    format!(
+        "# HELP {CPU_SECONDS} {CPU_MEANING}\n# TYPE {CPU_SECONDS} counter\n{CPU_SECONDS} {seconds}\n"
+    )
 }
 
 /// Updates the gauges of an access node; it has none while it belongs to no Raft group.
@@ -102,6 +124,8 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
     set("hypertide_chunks_unavailable", chunks.unavailable as f64);
     set("hypertide_chunks_joining", chunks.joining as f64);
     let image = node.image();
+    let backup_ms = image.catalog.last_backup_ms().unwrap_or(0);
+    set("hypertide_last_backup_timestamp_seconds", backup_ms as f64 / 1000.0);
     let archive = image.catalog.archive();
     set("hypertide_chunks_cold", image.catalog.cold_chunk_count() as f64);
     set("hypertide_archive_lag_seconds", image.archive_lag().unwrap_or_default().as_secs_f64());

@@ -98,7 +98,8 @@ pub(crate) async fn serve(
         "/metrics",
         get(async move || {
             // The callback may wait for locks that writers hold, so it needs a thread that may block.
-            let read = tokio::task::spawn_blocking(move || gauges());
+            let read =
+                tokio::task::spawn_blocking(move || gauges() + gauges::render_process().as_str());
             match tokio::time::timeout(GAUGES_TIMEOUT, read).await {
                 Ok(Ok(lines)) => Ok(metrics.render() + lines.as_str()),
                 Ok(Err(error)) => Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),

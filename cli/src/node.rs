@@ -35,7 +35,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// Subcommands of `hypertide node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// List the nodes with role, state, process, chunks and bytes.
+    /// List the nodes with role, state, process, chunks, bytes and membership.
     Ls {
         #[command(flatten)]
         target: Target,

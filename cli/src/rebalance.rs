@@ -85,6 +85,7 @@ struct Report {
     bytes_copied: u64,
     spread_percent: Option<u64>,
     copies: Listing,
+    repair_bytes_per_second: Option<u64>,
 }
 
 fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
@@ -98,6 +99,7 @@ fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
         bytes_copied: now.bytes_copied,
         spread_percent: spread(status),
         copies: copies(status),
+        repair_bytes_per_second: now.repair_bytes_per_second,
     };
     match format {
         Format::Json => output::line(&serde_json::to_string(&report)?),
@@ -111,6 +113,9 @@ fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
                 HumanBytes(report.bytes_per_second),
                 spread.unwrap_or_default()
             );
+            if let Some(rate) = report.repair_bytes_per_second {
+                say!("repairs run at most at {}/s per copy", HumanBytes(rate));
+            }
             say!(
                 "since the last leader election: {} copies, {} of them moves, {}; {} running",
                 report.copies_done,

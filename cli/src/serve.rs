@@ -219,7 +219,8 @@ impl BoundAccess {
             };
             let catalog = Arc::clone(&node);
             let engine = Engine::new(catalog, channels, config).context("start the SQL engine")?;
-            let _console = site.open(Console::new(Arc::clone(&engine), identity.clone()));
+            let console = Console::new(&engine, &node, identity.clone());
+            let console = site.open(console);
             health.set_probe(reaches_majority(&node));
             health.set_ready(true);
             tracing::info!(
@@ -232,6 +233,7 @@ impl BoundAccess {
             tokio::select! {
                 served = serve_clients((pg, flight), &engine, identity.as_ref(), &shutdown) => served,
                 never = hypertide_query::schedule_jobs(&engine, &node) => match never {},
+                never = console.record_history() => match never {},
             }
         };
         let failed = async { anyhow::Error::new(node.failed().await) };

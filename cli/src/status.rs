@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Columns of `node ls` and of the nodes in the JSON of `cluster status`. Programs rely on them.
-const NODE_COLUMNS: [&str; 6] = ["name", "role", "state", "pid", "chunks", "bytes"];
+const NODE_COLUMNS: [&str; 7] = ["name", "role", "state", "pid", "chunks", "bytes", "membership"];
 
 /// Returns a listing with one row per node.
 pub(crate) fn nodes(status: &StatusReply) -> Listing {
@@ -50,6 +50,7 @@ fn node_row(node: &NodeStatus) -> Vec<Value> {
         json!(node.pid),
         json!(node.chunks),
         json!(node.bytes),
+        json!(node.membership),
     ]
 }
 
@@ -254,6 +255,7 @@ mod tests {
             role: "data".to_owned(),
             state: "up".to_owned(),
             pid: 1236,
+            membership: "active".to_owned(),
             chunks: 18,
             bytes: 10_485_760,
             rows: 5,
@@ -278,8 +280,7 @@ mod tests {
 
     #[test]
     fn the_json_is_the_contract() {
-        let node =
-            r#"{"name":"d1","role":"data","state":"up","pid":1236,"chunks":18,"bytes":10485760}"#;
+        let node = r#"{"name":"d1","role":"data","state":"up","pid":1236,"chunks":18,"bytes":10485760,"membership":"active"}"#;
         let chunks = r#"{"total":9,"in_sync":8,"under_replicated":1,"joining":1,"damaged":0,"unavailable":0}"#;
         let versions = r#""cluster_version":0,"program_versions":[{"name":"d1","version":null}]"#;
         let replication = r#""default_replication_factor":null,"unreplicated_tables":[],"unreplicated_table_count":0"#;

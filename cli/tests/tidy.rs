@@ -112,7 +112,8 @@ const PURE: [&str; 18] = [
 ];
 
 /// Exceptions below [`PURE`] that do input or output.
-const NOT_PURE: [&str; 7] = [
+const NOT_PURE: [&str; 8] = [
+    "proto/src/process_usage.rs",
     "proto/src/call_stream/",
     "proto/src/wire.rs",
     "proto/src/client.rs",

@@ -74,6 +74,7 @@ struct Heard {
     program_version: ClusterVersion,
     zone: Option<String>,
     workers: usize,
+    memory_bytes: Option<u64>,
     chunks: ReportedChunks,
     /// Time of the last search for chunks that the node should not have.
     searched: Option<Instant>,
@@ -132,6 +133,7 @@ impl Fleet {
             pid: 0,
             zone: None,
             workers: 0,
+            memory_bytes: None,
             program_version: ClusterVersion::UNVERSIONED,
             chunks: ReportedChunks::new(),
             searched: None,
@@ -154,6 +156,7 @@ impl Fleet {
         }
         (heard.at, heard.pid) = (at, heartbeat.pid);
         heard.program_version = ClusterVersion(heartbeat.program_version);
+        heard.memory_bytes = heartbeat.memory_bytes;
         heard.workers = heartbeat.workers as usize;
         heard.zone.clone_from(&heartbeat.zone);
         heard.disk = DiskReport {
@@ -263,6 +266,13 @@ impl Fleet {
             rows: chunks.values().map(|at| at.rows).sum(),
             free_bytes: disk.free_bytes,
         }
+    }
+
+    /// Returns the resident memory of a disk's process; `None` if it is silent.
+    pub(crate) fn memory_bytes(&self, rid: Rid) -> Option<u64> {
+        self.with_heard(rid, |heard| {
+            heard.memory_bytes.filter(|_| heard.at.elapsed() < SILENCE_MAX)
+        })?
     }
 
     /// Returns the bytes that a running copy of the chunk has brought to a disk.

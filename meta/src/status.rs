@@ -12,7 +12,7 @@ use hypertide_proto::{
 use tonic::Request;
 
 use crate::{
-    catalog::{DiskState, Health},
+    catalog::{Chunk, DiskState, Health},
     init::ask_identity,
     node::{CatalogWriter, Image, MetaNode},
 };
@@ -40,6 +40,18 @@ pub struct Place {
 }
 
 impl MetaNode {
+    /// Returns the resident memory of a data node by its last heartbeat; `None` if it is silent.
+    #[must_use]
+    pub fn reported_memory_bytes(&self, rid: Rid) -> Option<u64> {
+        self.fleet().memory_bytes(rid)
+    }
+
+    /// Returns the size of the rows in all replicas of a chunk by the last heartbeats, also of silent nodes.
+    #[must_use]
+    pub fn reported_chunk_bytes(&self, chunk: &Chunk) -> u64 {
+        chunk.members().filter_map(|rid| self.fleet().replica_bytes(rid, chunk.id)).sum()
+    }
+
     /// Returns the node's role and progress in its Raft group; `None` if it belongs to none.
     #[must_use]
     pub fn place(&self) -> Option<Place> {
@@ -108,6 +120,7 @@ pub(crate) async fn own(node: &MetaNode) -> StatusReply {
         rebalance: Some(RebalanceStatus {
             enabled: image.catalog.rebalancing().enabled,
             bytes_per_second: image.catalog.rebalancing().bytes_per_second,
+            repair_bytes_per_second: Some(image.catalog.rebalancing().repair_rate()),
             ..totals
         }),
         chunks: Some(counts(&image, &damaged)),

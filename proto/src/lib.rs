@@ -7,6 +7,7 @@
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
 //! - [`scram`] checks passwords without seeing them. It is pure, too.
 //! - [`running_clock`] measures time without the freezes of the process, for the watchdogs of disks.
+//! - [`process_usage`] reads the memory and processor time of a process.
 //! - [`tail_file`] frames the small writes of the Raft log and of the journal. It is pure.
 //! - [`tls`] holds the certificates of nodes, operators and roles, and encrypted connections.
 //! - [`client`] holds the gRPC channels and all retry loops.
@@ -26,6 +27,7 @@ pub mod partition;
 #[cfg(feature = "planted_bugs")]
 pub mod planted;
 pub mod predicate;
+pub mod process_usage;
 pub mod routine;
 pub mod row_lock;
 pub mod running_clock;

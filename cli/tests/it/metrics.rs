@@ -52,6 +52,7 @@ async fn nodes_tell_what_they_do() {
     assert!(access["hypertide_chunks_total{node=\"a1\"}"] >= 1.0);
     assert!(access["hypertide_statements_total{sqlstate=\"00000\"}"] >= 4.0);
     assert!(access["hypertide_statement_seconds_count"] >= 4.0);
+    assert!(access["process_cpu_seconds_total"] > 0.0);
     let mut read = 0.0;
     for node in ["d1", "d2"] {
         wait_for(&cluster, node, &format!("hypertide_rows{{node=\"{node}\"}}"), 3.0);
@@ -64,6 +65,7 @@ async fn nodes_tell_what_they_do() {
         let data = measures(&cluster, node);
         assert_eq!(data[&format!("hypertide_serving{{node=\"{node}\"}}")], 1.0);
         assert!(data[&format!("hypertide_disk_free_bytes{{node=\"{node}\"}}")] > 0.0);
+        assert!(data["process_resident_memory_bytes"] > 1e6);
         read += data.get("hypertide_fragments_total{outcome=\"done\"}").unwrap_or(&0.0);
     }
     assert!(read >= 1.0, "some node ran a fragment");

@@ -152,6 +152,7 @@ impl Catalog {
             Command::SetReplicationFactor { table, factor } => {
                 self.set_replication_factor(*table, *factor, step)
             }
+            Command::RecordBackup => Ok(self.record_backup(step)),
             Command::SetDefaultReplicationFactor(factor) => self.set_default_factor(*factor, step),
             Command::SetMinInSync { table, replicas } => {
                 self.set_min_in_sync(*table, *replicas, step)

@@ -175,6 +175,17 @@ impl Archive {
 }
 
 impl Catalog {
+    /// Returns the end of the last backup of the whole cluster, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn last_backup_ms(&self) -> Option<u64> {
+        self.counters.last_backup_ms
+    }
+
+    pub(super) fn record_backup(&mut self, step: &Step) -> Outcome {
+        self.counters.last_backup_ms = Some(step.wall_ms);
+        Outcome::Done
+    }
+
     /// Returns the archive.
     #[must_use]
     pub fn archive(&self) -> Option<&Archive> {

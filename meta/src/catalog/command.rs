@@ -306,6 +306,8 @@ pub enum Command {
     },
     /// Sets the replication factor of the hypertables that name none.
     SetDefaultReplicationFactor(u16),
+    /// Notes that a backup of the whole cluster has just been completed.
+    RecordBackup,
     /// Sets the number of in-sync replicas that a commit to a hypertable requires.
     SetMinInSync {
         /// The hypertable.

@@ -86,6 +86,7 @@ impl fmt::Display for Command {
             Self::DeleteDataNode { node, how, .. } => {
                 write!(f, "delete {node} force={}", how.force)
             }
+            Self::RecordBackup => f.write_str("record backup"),
             Self::SetDefaultReplicationFactor(factor) => write!(f, "default factor {factor}"),
             Self::SetReplicationFactor { table, factor } => write!(f, "factor {table} {factor}"),
             Self::ChangeDimension { table, change } => write!(f, "dimension {table} {change}"),

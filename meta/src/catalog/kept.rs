@@ -177,6 +177,7 @@ impl Counters {
             silent: Default::default(),
             silence_ends: Default::default(),
             first_password: false,
+            last_backup_ms: None,
             ..self.clone()
         }
     }

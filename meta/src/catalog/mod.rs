@@ -146,6 +146,9 @@ pub(crate) struct Counters {
     /// See [`Catalog::default_replication_factor`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) default_replication_factor: Option<u16>,
+    /// See [`Catalog::last_backup_ms`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_backup_ms: Option<u64>,
     /// Chunk ids that open transactions reserved, each with its transaction.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reserved: BTreeMap<ChunkId, TxnId>,

@@ -28,7 +28,10 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use self::slow_statements::{SlowStatement, SlowStatementLog};
-use crate::{Error, SqlState};
+use crate::{
+    Error, SqlState,
+    statistics::node_load::{LatencyCounts, LatencyHistogram},
+};
 
 /// Maximum number of connections of the PostgreSQL protocol that have logged in: `max_connections`.
 const CONNECTIONS_MAX: usize = 500;
@@ -74,6 +77,7 @@ struct Running {
     base: i32,
     last: i32,
     by_pid: BTreeMap<i32, Arc<Backend>>,
+    latencies: Arc<LatencyHistogram>,
     slow: Arc<SlowStatementLog>,
 }
 
@@ -91,6 +95,7 @@ pub struct Backend {
     key: [u8; KEY_BYTES],
     ended: CancellationToken,
     activity: Mutex<Activity>,
+    latencies: Arc<LatencyHistogram>,
     slow: Arc<SlowStatementLog>,
 }
 
@@ -220,6 +225,7 @@ impl Backends {
             ended: CancellationToken::new(),
             activity: Mutex::new(activity),
             slow: Arc::clone(&running.slow),
+            latencies: Arc::clone(&running.latencies),
         });
         running.by_pid.insert(pid, Arc::clone(&backend));
         drop(running);
@@ -229,6 +235,11 @@ impl Backends {
     /// Returns all backends, ordered by number.
     pub fn all(&self) -> Vec<Arc<Backend>> {
         self.lock().by_pid.values().cloned().collect()
+    }
+
+    /// Returns the durations of all statements so far.
+    pub fn latencies(&self) -> LatencyCounts {
+        self.lock().latencies.counts()
     }
 
     /// Returns the latest slow statements.

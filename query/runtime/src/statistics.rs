@@ -4,6 +4,7 @@
 //! reads a view asks all access nodes, and adds their counters.
 
 pub mod column_samples;
+pub mod node_load;
 pub mod row_counts;
 pub mod table_profiles;
 pub mod temp_files;

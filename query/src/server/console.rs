@@ -5,13 +5,21 @@
 mod browser_logins;
 mod chunk_map;
 mod cluster_report;
+mod database_report;
 mod editor_session;
+mod load_history;
 mod script;
 
-use std::{sync::Arc, time::SystemTime};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::{Instant, SystemTime},
+};
 
+use chrono::Utc;
 use futures::future::BoxFuture;
 use hypertide_engine::Engine;
+use hypertide_meta::MetaNode;
 use hypertide_proto::tls::{Caller, Identity};
 use hypertide_runtime::{Error, access::Rights};
 use hypertide_write::writer::blocking;
@@ -20,9 +28,10 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    browser_logins::{BrowserLogin, BrowserLogins},
+    browser_logins::{BrowserLogin, BrowserLogins, lock},
     chunk_map::MapWindow,
     editor_session::EditorSession,
+    load_history::{ClusterLoad, HistorySpan, LoadHistory},
     script::{Script, ScriptSession},
 };
 
@@ -32,6 +41,8 @@ pub struct Console {
     engine: Arc<Engine>,
     identity: Option<Arc<Identity>>,
     logins: BrowserLogins,
+    node: Arc<MetaNode>,
+    history: Mutex<LoadHistory>,
 }
 
 /// The body of a request. It has no `Debug`, because it may hold a password.
@@ -47,6 +58,13 @@ enum ConsoleRequest {
     },
     LogOut {},
     Overview {},
+    SwitchDatabase {
+        database: String,
+    },
+    Sizes {},
+    History {
+        span: HistorySpan,
+    },
     ChunkMap(MapWindow),
     SlowStatements {},
     /// Runs statements in a session that ends with the request.
@@ -70,9 +88,40 @@ enum ConsoleRequest {
 impl Console {
     /// Creates the console. Without an identity the cluster is open.
     #[must_use]
-    pub fn new(engine: Arc<Engine>, identity: Option<Arc<Identity>>) -> Self {
-        let logins = BrowserLogins::new(Arc::clone(&engine), identity.as_ref());
-        Self { engine, identity, logins }
+    pub fn new(
+        engine: &Arc<Engine>,
+        node: &Arc<MetaNode>,
+        identity: Option<Arc<Identity>>,
+    ) -> Self {
+        let logins = BrowserLogins::new(Arc::clone(engine), identity.as_ref());
+        Self {
+            engine: Arc::clone(engine),
+            identity,
+            logins,
+            node: Arc::clone(node),
+            history: Mutex::default(),
+        }
+    }
+
+    /// Records the load of the cluster until the future is dropped.
+    pub async fn record_history(&self) -> Infallible {
+        let began = Instant::now();
+        loop {
+            let next_round = tokio::time::sleep(load_history::ROUND);
+            let uptime = began.elapsed();
+            let access = self.engine.waits.survey_load().await;
+            let data_memory = self
+                .engine
+                .catalog
+                .image()
+                .catalog
+                .data_nodes()
+                .filter_map(|data| Some((data.id(), self.node.reported_memory_bytes(data.rid)?)))
+                .collect();
+            let at_ms = Utc::now().timestamp_millis();
+            lock(&self.history).add(ClusterLoad { at_ms, uptime, access, data_memory });
+            next_round.await;
+        }
     }
 
     /// Answers a request that came with this token of a login. Dropping the future cancels its statement.
@@ -103,8 +152,25 @@ impl Console {
             ConsoleRequest::LogOut {} => json!({ "ended": self.logins.log_out(token) }),
             ConsoleRequest::Overview {} => {
                 let (image, rights) = login()?.view_catalog(&self.engine)?;
-                cluster_report::overview(&self.engine, &image, &rights, self.certificate_days())
-                    .await
+                cluster_report::overview(&self.engine, image, rights, self.certificate_days())
+                    .await?
+            }
+            ConsoleRequest::SwitchDatabase { database } => {
+                json!({ "token": self.logins.switch_database(token, database, caller).await? })
+            }
+            ConsoleRequest::Sizes {} => {
+                let (image, rights) = login()?.view_catalog(&self.engine)?;
+                let node = Arc::clone(&self.node);
+                blocking(move || Ok(database_report::measure_tables(&image, &rights, &node)))
+                    .await?
+            }
+            ConsoleRequest::History { span } => {
+                let (image, rights) = login()?.view_catalog(&self.engine)?;
+                lock(&self.history).describe(
+                    span,
+                    &image.catalog,
+                    cluster_report::may_monitor(&rights),
+                )
             }
             ConsoleRequest::ChunkMap(window) => {
                 let (image, rights) = login()?.view_catalog(&self.engine)?;

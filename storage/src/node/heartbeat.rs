@@ -107,6 +107,7 @@ fn common(
         free_bytes: node.store.free_bytes().unwrap_or(0),
         reserve_bytes: node.store.reserve_bytes(),
         disk_slow: node.store.is_slow(),
+        memory_bytes: hypertide_proto::process_usage::resident_bytes(),
         pid: std::process::id(),
         damaged: node.store.damaged().into_iter().map(|chunk| chunk.0).collect(),
         definitions_hash: node.store.definitions_hash(),

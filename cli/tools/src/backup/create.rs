@@ -38,7 +38,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let snapshot = Arc::new(Snapshot::open(&args.cluster).await?);
     let mut manifest = save_tables(&args, &snapshot, &draft).await?;
     let mut tables = manifest.tables.clone();
-    if args.table.is_empty() && args.cluster.target.login()?.database.is_none() {
+    let is_whole = args.table.is_empty() && args.cluster.target.login()?.database.is_none();
+    if is_whole {
         for (number, (mut database, needs_dir)) in
             (1..).zip(list_databases(&snapshot.holder).await?)
         {
@@ -57,6 +58,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         );
     }
     draft.publish(&manifest)?;
+    if is_whole && let Err(error) = snapshot.record_backup().await {
+        note!("the backup is complete, but the metrics of the cluster do not show it: {error:#}");
+    }
     say!(
         "{}, {}, {} at snapshot {} in {:.1} s: {}",
         count(tables.len() as u64, "table"),

@@ -2,11 +2,16 @@
 //!
 //! It is exported by a transaction on one connection, which stays open until this value is dropped.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail};
 use hypertide_client::{flight::Client, login::SqlAddress};
 use hypertide_sql::{functions::quote_literal, quoting::qualified};
 
 use super::Place;
+
+/// Time limit for recording a backup in the catalog.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An exported snapshot.
 pub(super) struct Snapshot {
@@ -93,6 +98,15 @@ impl Snapshot {
         let mut client = Client::connect(&self.flight).await?;
         client.set_snapshot(&self.name);
         Ok(client)
+    }
+
+    /// Ends the snapshot, and tells the cluster that its backup is complete.
+    pub(super) async fn record_backup(&self) -> anyhow::Result<()> {
+        let record = async {
+            self.holder.batch_execute("COMMIT; SET default_transaction_read_only = off").await?;
+            self.holder.batch_execute("SELECT hypertide.hypertide_record_backup()").await
+        };
+        tokio::time::timeout(RECORD_TIMEOUT, record).await?.map_err(in_words)
     }
 
     /// Returns an error if the connection that holds the snapshot is closed.

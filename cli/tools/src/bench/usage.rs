@@ -1,13 +1,12 @@
 //! Processor time and memory of this process and of the nodes of a local cluster during a load, from `/proc`.
 
-use std::{fmt, fs, path::Path};
+use std::{fmt, path::Path};
 
 use comfy_table::{Table, presets::NOTHING};
 use hypertide_client::endpoints::Endpoints;
+use hypertide_proto::process_usage::{cpu_seconds, peak_bytes};
 
-/// Unit of times in `/proc/PID/stat`: a hundredth of a second on all architectures of Linux.
-const TICKS_PER_SECOND: f64 = 100.0;
-const KIB_PER_MIB: f64 = 1024.0;
+const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
 /// A measured process.
 #[derive(Debug)]
@@ -67,65 +66,14 @@ impl Watch {
 }
 
 impl Usage {
-    /// Returns the processor time of all processes in seconds.
-    pub(crate) fn seconds(&self) -> f64 {
-        self.spent.iter().map(|spent| spent.seconds).sum()
-    }
-}
-
-impl fmt::Display for Usage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        table.load_style(NOTHING);
-        table.set_header(["process", "cpu s", "cpu s per million rows", "peak rss MiB"]);
-        let all = self.seconds();
-        for Spent { name, seconds, peak_mib } in &self.spent {
-            let cells = [
-                name.clone(),
-                format!("{seconds:.2}"),
-                format!("{:.3}", seconds / self.million_rows),
-                format!("{peak_mib:.0}"),
-            ];
-            table.add_row(cells);
-        }
-        let each = format!("{:.3}", all / self.million_rows);
-        table.add_row(["all".to_owned(), format!("{all:.2}"), each, String::new()]);
-        write!(f, "{table}")
-    }
-}
-
-/// Returns the processor time of all threads of a process, including those that have ended.
-fn cpu_seconds(pid: u32) -> Option<f64> {
-    ticks(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-}
-
-fn ticks(stat: &str) -> Option<f64> {
-    // The second field is the command in parentheses, which may hold anything.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some((user + system) / TICKS_PER_SECOND)
-}
-
-/// Returns the peak memory of a process.
+    /// Returns the peak memory of a process.
 fn peak_mib(pid: u32) -> Option<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    let kib: f64 = line.split_ascii_whitespace().next()?.parse().ok()?;
-    Some(kib / KIB_PER_MIB)
+Some(peak_bytes(pid)? as f64 / BYTES_PER_MIB)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn processor_time_is_found_behind_any_name() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 1 0 5 6 7";
-        assert_eq!(ticks(stat), Some(3.0));
-        assert_eq!(ticks("7 (a) S 1"), None);
-    }
 
     #[test]
     fn this_process_is_watched() {

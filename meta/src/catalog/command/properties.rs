@@ -196,6 +196,7 @@ impl Command {
                 immediate(ClusterVersion::ARCHIVE).add_bytes(encode(change).len())
             }
             Self::ChangeLocks(change) => repeatable(change.since()).add_bytes(encode(change).len()),
+            Self::RecordBackup => immediate(ClusterVersion::APPLICATIONS),
             Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
             Self::SetRebalancing(wanted) if wanted.repair_bytes_per_second.is_some() => {
                 immediate(ClusterVersion::ARCHIVE)

@@ -276,6 +276,23 @@ impl Catalog {
         }
     }
 
+    /// Names the work of a job of this catalog, such as `retention policy of shop.public.orders`.
+    #[must_use]
+    pub fn describe_job(&self, job: &Job) -> String {
+        match job.action() {
+            JobAction::Policy(table, policy) => {
+                let table = self.table(table).expect("a policy belongs to an existing table");
+                format!("{} policy of {}", policy.kind(), self.full_name(table))
+            }
+            JobAction::Call(call) => {
+                let routine = self.routine(call.routine).expect("a job ends with its routine");
+                let scoped = self.with_scope(routine.scope);
+                let header = &routine.header;
+                format!("call of {}.{}.{}", scoped.database_name(), header.schema, header.name)
+            }
+        }
+    }
+
     /// Returns the policies of a table with their jobs, ordered by id.
     pub fn policies_of(&self, table: TableId) -> impl Iterator<Item = (&Job, Policy)> {
         self.all_jobs()

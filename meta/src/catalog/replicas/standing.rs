@@ -86,8 +86,18 @@ impl Catalog {
     /// Counts all chunks by status. `wrong` returns true for chunks with a replica that has corrupt data.
     #[must_use]
     pub fn standings(&self, wrong: impl Fn(ChunkId) -> bool) -> Standings {
+        self.standings_of(self.all_tables(), wrong)
+    }
+
+    /// Like [`Self::standings`], for the chunks of these tables.
+    #[must_use]
+    pub fn standings_of<'a>(
+        &self,
+        tables: impl IntoIterator<Item = &'a Table>,
+        wrong: impl Fn(ChunkId) -> bool,
+    ) -> Standings {
         let mut sum = Standings::default();
-        for table in self.all_tables() {
+        for table in tables {
             let wanted = self.replicas_wanted(table);
             for chunk in self.chunks_of(table.id) {
                 sum.add(chunk, wanted, wrong(chunk.id));

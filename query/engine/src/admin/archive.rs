@@ -1,4 +1,5 @@
-//! Functions of the archive and of cold chunks. The leader does the work, and goes on if a statement that waits for it is cancelled.
+//! Functions of backups, the archive and cold chunks. The leader does the work, and goes on if a statement that
+//! waits for it is cancelled.
 
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,18 @@ pub(super) const DISABLE_TIERING: AdminFunction = AdminFunction {
     body: returning!(EmptyText, disable),
     ..TIER_CHUNK
 };
+
+pub(super) const RECORD_BACKUP: AdminFunction = AdminFunction {
+    name: "hypertide_record_backup",
+    summary: "Notes for monitoring that a backup of the whole cluster has just been completed.",
+    right: Right::Read,
+    body: returning!(EmptyText, record_backup),
+    ..ARCHIVE_SYNC
+};
+
+async fn record_backup(session: &mut Session, _: &Frame, _: &Arguments) -> Result<(), Error> {
+    session.propose(Command::RecordBackup).await.map(drop)
+}
 
 async fn start(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
     let running = frame.snapshot.image.catalog.own_archive().map(|own| &own.settings);

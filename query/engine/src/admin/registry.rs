@@ -120,6 +120,7 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &archive::DISABLE_TIERING,
     &policies::ADD_TIERING_POLICY,
     &policies::REMOVE_TIERING_POLICY,
+    &archive::RECORD_BACKUP,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.

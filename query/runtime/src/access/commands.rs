@@ -48,6 +48,7 @@ impl Rights {
             | Command::SetReplicationFactor { table, .. }
             | Command::SetMinInSync { table, .. }
             | Command::AddJob { table, .. } => self.check_owner(*table),
+            Command::RecordBackup => self.check(Right::Read, Object::Catalog),
             Command::AddRoutineJob { owner, .. } => self.check_member(owner),
             Command::AlterJob { job, .. }
             | Command::ClaimJob { job }

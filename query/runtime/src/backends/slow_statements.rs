@@ -37,9 +37,13 @@ impl SlowStatementLog {
 }
 
 impl Backend {
-    /// Records the running statement, which ends `now`, if it was slow.
+    /// Counts the duration of the running statement, which ends `now`, and records it if it was slow.
     pub(super) fn record_if_slow(&self, activity: &Activity, now: DateTime<Utc>) {
         let Some(began) = activity.statement_began.filter(|_| activity.active) else { return };
+        // The clock may have been set back.
+        if let Ok(took) = (now - began).to_std() {
+            self.latencies.record(took);
+        }
         let took_ms = now.timestamp_millis() - began.timestamp_millis();
         if took_ms < SLOW_MS_MIN {
             return;

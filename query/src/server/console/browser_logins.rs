@@ -78,6 +78,31 @@ impl BrowserLogins {
             editor: Mutex::default(),
             ended: CancellationToken::new(),
         };
+        self.admit(login, caller)
+    }
+
+    /// Replaces a login by one in another database. The token changes, so that a copy of the tab cannot run statements there unawares.
+    pub(super) async fn switch_database(
+        &self,
+        token: &str,
+        database: String,
+        caller: &Caller,
+    ) -> Result<String, Error> {
+        let old = self.find(token, caller)?;
+        self.rules.engine.learn_database(&database).await;
+        let login = BrowserLogin {
+            role: old.role.clone(),
+            database,
+            password: old.password.clone(),
+            certificate: old.certificate,
+            editor: Mutex::default(),
+            ended: CancellationToken::new(),
+        };
+        self.admit(login, caller).inspect(|_| _ = self.log_out(token))
+    }
+
+    /// Returns a token for a login, if its database accepts it.
+    fn admit(&self, login: BrowserLogin, caller: &Caller) -> Result<String, Error> {
         drop(login.open_session(&self.rules.engine, caller)?);
         let token = hex::encode::<[u8; 32]>(random_bytes());
         let mut known = lock(&self.known);
@@ -183,6 +208,6 @@ fn login_ended() -> Error {
     Error::of("28000", "the login has ended").with_hint("Log in again.")
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,7 @@
 //! Reports for the pages of the console. They show a role what the system views would show it.
 
+use std::sync::Arc;
+
 use hypertide_engine::Engine;
 use hypertide_meta::{
     Image,
@@ -11,47 +13,57 @@ use hypertide_proto::{
     wire::meta::{NodeStatus, StatusReply, Transfer},
 };
 use hypertide_runtime::{
+    Error,
     access::{Object, Right, Rights},
     statistics::DatabaseCounters,
 };
-use hypertide_system_catalog::pg_catalog::oid;
-use hypertide_write::waits::LockWaiter;
+use hypertide_write::{
+    waits::{LockWaiter, survey::SessionQuestion},
+    writer::blocking,
+};
 use serde_json::{Value, json};
+
+use super::database_report::{describe_databases, describe_lock_waits};
 
 /// Returns true if the role may see the state of the nodes and the work of others.
 pub(super) fn may_monitor(rights: &Rights) -> bool {
     rights.allows(Right::Monitor, Object::View("nodes"))
 }
 
-/// Returns the nodes, archive, counters, tables and failing jobs.
+/// Returns the nodes, archive, counters, databases and waits of the cluster, and the tables of the image's database.
 pub(super) async fn overview(
     engine: &Engine,
-    image: &Image,
-    rights: &Rights,
+    image: Arc<Image>,
+    rights: Rights,
     certificate_days: Option<u64>,
-) -> Value {
-    let catalog = &image.catalog;
-    let cluster = async {
-        may_monitor(rights).then_some(())?;
-        Some(describe_cluster(image, &engine.catalog.status().await))
+) -> Result<Value, Error> {
+    let status = async {
+        may_monitor(&rights).then_some(())?;
+        Some(engine.catalog.status().await)
     };
     let waiter = LockWaiter::new(&engine.waits);
-    let (cluster, survey) = tokio::join!(cluster, engine.waits.survey_statistics(&waiter));
-    let mut sum = DatabaseCounters::default();
-    survey.statistics.databases.values().for_each(|counters| sum += *counters);
-    let tables = catalog.tables().filter_map(|table| describe_table(catalog, rights, table));
-    let failing = catalog.jobs().filter(|job| job.error.is_some()).map(|job| job.id.0);
-    json!({
-        "cluster": cluster,
-        "certificate_days": certificate_days,
-        "counters": {
-            "nodes": survey.reports.keys().map(ToString::to_string).collect::<Value>(),
-            "statements": sum.statements,
-            "rows": sum.tables.inserted + sum.tables.updated + sum.tables.deleted,
-        },
-        "tables": tables.collect::<Value>(),
-        "failing_jobs": failing.collect::<Value>(),
+    let activity = engine.waits.survey_for(&waiter, SessionQuestion::Activity);
+    let (status, activity, survey) =
+        tokio::join!(status, activity, engine.waits.survey_statistics(&waiter));
+    blocking(move || {
+        let catalog = &image.catalog;
+        let mut sum = DatabaseCounters::default();
+        survey.statistics.databases.values().for_each(|counters| sum += *counters);
+        let tables = catalog.tables().filter_map(|table| describe_table(catalog, &rights, table));
+        Ok(json!({
+            "cluster": status.as_ref().map(|status| describe_cluster(&image, status)),
+            "certificate_days": certificate_days,
+            "counters": {
+                "nodes": survey.reports.keys().map(ToString::to_string).collect::<Value>(),
+                "statements": sum.statements,
+                "rows": sum.tables.inserted + sum.tables.updated + sum.tables.deleted,
+            },
+            "tables": tables.collect::<Value>(),
+            "databases": describe_databases(&image, &rights, status.as_ref()),
+            "lock_waits": describe_lock_waits(catalog, &rights, &activity),
+        }))
     })
+    .await
 }
 
 fn describe_cluster(image: &Image, status: &StatusReply) -> Value {
@@ -82,6 +94,7 @@ fn describe_cluster(image: &Image, status: &StatusReply) -> Value {
         },
         "unreplicated": { "count": status.unreplicated_table_count, "names": status.unreplicated_tables },
         "copies": status.transfers.iter().map(copy).collect::<Value>(),
+        "last_backup": catalog.last_backup_ms(),
         "archive": catalog.archive().map(|archive| describe_archive(image, archive)),
     })
 }
@@ -136,7 +149,6 @@ fn describe_table(catalog: &Catalog, rights: &Rights, table: &Table) -> Option<V
         let copies = table.copies.filter(|own| usize::from(*own) < catalog.data_nodes().count());
         json!({
             "id": table.id.0,
-            "oid": oid::of_relation(table.id),
             "schema": relation.schema(),
             "name": relation.name(),
             "kind": kind,

@@ -20,7 +20,7 @@ use hypertide_proto::{
 use hypertide_runtime::{
     Error,
     backends::{BackendReport, BackendSignal, Backends, slow_statements::SlowStatement},
-    statistics::{ResetTarget, StatisticsReport, column_samples::TableSample},
+    statistics::{ResetTarget, StatisticsReport, column_samples::TableSample, node_load::NodeLoad},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -45,6 +45,8 @@ pub enum SessionQuestion {
     Samples(DatabaseId),
     /// Lists only the slow statements.
     SlowStatements,
+    /// Lists only the load.
+    Load,
     /// Lists the sessions, and those of these waits that have looked at their locks again.
     Confirm(Vec<u64>),
     /// Lists only the backend with this pid, and sends it a signal unless it has another role than `only_role`.
@@ -69,6 +71,8 @@ pub struct NodeReport {
     pub(super) statistics: Option<StatisticsReport>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub samples: BTreeMap<TableId, TableSample>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<NodeLoad>,
 }
 
 /// A session with its open transactions.
@@ -187,6 +191,16 @@ impl WaitRegistry {
         .await
     }
 
+    /// Asks the access nodes for their load; only this one while others may not know the question.
+    pub async fn survey_load(&self) -> BTreeMap<AccessId, NodeLoad> {
+        let all_know =
+            self.catalog.image().catalog.cluster_version() >= ClusterVersion::APPLICATIONS;
+        let survey = self
+            .survey(|node| (all_know || node == self.own).then_some(SessionQuestion::Load))
+            .await;
+        survey.reports.into_iter().filter_map(|(node, report)| Some((node, report.load?))).collect()
+    }
+
     /// Asks all access nodes for the results of ANALYZE in a database.
     pub async fn survey_samples(&self, client: &LockWaiter, database: DatabaseId) -> SessionSurvey {
         self.ask_about_counters(client, SessionQuestion::Samples(database), "shown").await
@@ -278,6 +292,10 @@ impl WaitRegistry {
     async fn answer(&self, question: SessionQuestion) -> Result<NodeReport, RpcError> {
         Ok(match question {
             SessionQuestion::Waits => self.report(),
+            SessionQuestion::Load => NodeReport {
+                load: Some(self.statistics.read_load(self.backends.latencies())),
+                ..NodeReport::default()
+            },
             SessionQuestion::SlowStatements => {
                 NodeReport { slow: self.backends.slow_statements(), ..NodeReport::default() }
             }

@@ -61,19 +61,23 @@ async fn run_scheduled(engine: Arc<Engine>, job: Job, permits: Arc<Semaphore>) {
         return;
     }
     let engine = engine.in_database(image.catalog.scope_of_job(&job).database);
+    let id = job.id.0;
+    let work = image.catalog.describe_job(&job);
     drop(image);
     // A policy belongs to its table, and goes on when the owner expires. A refresh reads with the rights of the owner.
     let mut session = Session::new(engine, SUPERUSER);
     let outcome = run_due(&mut session, &job).await;
     for notice in session.take_notices() {
-        tracing::info!(text = ?notice.message, "job {}: {}", job.id, notice.severity);
+        tracing::info!(work, text = ?notice.message, "job {id}: {}", notice.severity);
     }
     match outcome {
-        Ok(Outcome::Job(job, true)) if job.error.is_some() => tracing::warn!("job failed: {job}"),
-        Ok(Outcome::Job(job, true)) => tracing::info!("job {job} succeeded"),
-        Ok(_) => tracing::debug!("job {} was changed during its run", job.id),
+        Ok(Outcome::Job(job, true)) => match &job.error {
+            Some(error) => tracing::warn!(work, error, "job {id} failed"),
+            None => tracing::info!(work, "job {id} succeeded"),
+        },
+        Ok(_) => tracing::debug!(work, "job {id} was changed during its run"),
         Err(error) => {
-            tracing::warn!("could not record the run of job {}: {error}", job.id);
+            tracing::warn!(work, "could not record the run of job {id}: {error}");
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
     }
