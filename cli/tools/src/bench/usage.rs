@@ -66,9 +66,36 @@ impl Watch {
 }
 
 impl Usage {
-    /// Returns the peak memory of a process.
+    /// Returns the processor time of all processes in seconds.
+    pub(crate) fn seconds(&self) -> f64 {
+        self.spent.iter().map(|spent| spent.seconds).sum()
+    }
+}
+
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut table = Table::new();
+        table.load_style(NOTHING);
+        table.set_header(["process", "cpu s", "cpu s per million rows", "peak rss MiB"]);
+        let all = self.seconds();
+        for Spent { name, seconds, peak_mib } in &self.spent {
+            let cells = [
+                name.clone(),
+                format!("{seconds:.2}"),
+                format!("{:.3}", seconds / self.million_rows),
+                format!("{peak_mib:.0}"),
+            ];
+            table.add_row(cells);
+        }
+        let each = format!("{:.3}", all / self.million_rows);
+        table.add_row(["all".to_owned(), format!("{all:.2}"), each, String::new()]);
+        write!(f, "{table}")
+    }
+}
+
+/// Returns the peak memory of a process.
 fn peak_mib(pid: u32) -> Option<f64> {
-Some(peak_bytes(pid)? as f64 / BYTES_PER_MIB)
+    Some(peak_bytes(pid)? as f64 / BYTES_PER_MIB)
 }
 
 #[cfg(test)]
