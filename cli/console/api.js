@@ -2,9 +2,13 @@
 
 const LOGIN_KEY = 'hypertide.login';
 const POLL_TIMEOUT_MS = 20_000;
+/** A comment after the first word of the console's own statements, by which the list of statements tells them apart. */
+export const OWN_MARK = '/* hypertide console */';
 
 /** The token, role and database; null before the login. */
 export const login = JSON.parse(sessionStorage.getItem(LOGIN_KEY));
+
+let isSwitching = false;
 
 const failure = (fields) => Object.assign(new Error(fields.message), fields);
 
@@ -17,7 +21,7 @@ export async function request(name, fields = {}, signal = null) {
   }).catch(() => {
     throw failure({ message: 'This access node does not answer.', hint: 'Every other access node has a console, too.' });
   });
-  if (response.status === 401 && login) forgetLogin();
+  if (response.status === 401 && login && !isSwitching) forgetLogin();
   if (response.headers.get('content-type') !== 'application/json') throw failure({ message: await response.text() });
   const answer = await response.json();
   if (!response.ok) throw failure(answer.error);
@@ -27,6 +31,19 @@ export async function request(name, fields = {}, signal = null) {
 export async function logIn(role, password, database) {
   const { token } = await request('log_in', { role, password, database });
   sessionStorage.setItem(LOGIN_KEY, JSON.stringify({ token, role, database }));
+  location.reload();
+}
+
+/** Moves the login to another database, and loads the page of this fragment there. */
+export async function switchDatabase(database, fragment) {
+  // Requests that are under way have the old token, and their refusal must not end the new login.
+  isSwitching = true;
+  const { token } = await request('switch_database', { database }).catch((error) => {
+    isSwitching = false;
+    throw error;
+  });
+  sessionStorage.setItem(LOGIN_KEY, JSON.stringify({ ...login, token, database }));
+  history.replaceState(null, '', fragment);
   location.reload();
 }
 
@@ -49,7 +66,7 @@ export function records({ statements, error }) {
 
 /** Runs statements of the console itself. Their names cannot resolve to functions that users have created. */
 export async function query(statements, signal) {
-  const sql = ['SET search_path = pg_catalog', ...statements].join(';\n');
+  const sql = ['SET search_path = pg_catalog', ...statements].map((text) => text.replace(/\w+/, `$& ${OWN_MARK}`)).join(';\n');
   return records(await request('query', { sql }, signal)).slice(1);
 }
 

@@ -55,8 +55,16 @@ function linePath(points, toX, toY) {
   return pixels.map(({ move, x, first, low, high, last }) => `${move}${x} ${first}V${low}V${high}V${last}`).join('');
 }
 
-function drawPlot({ series, isTime }, xRange, width) {
-  const [low, high] = extent(series.flatMap(({ points }) => points.map(([, y]) => y)));
+/** Returns a path with a dot for each value without neighbours, which a line would not show. */
+function dotPath(points, toX, toY) {
+  const has = (at) => Number.isFinite(points[at]?.[1]);
+  const single = points.filter((_, at) => has(at) && !has(at - 1) && !has(at + 1));
+  return single.map(([x, y]) => `M${Math.round(toX(x))} ${toY(y)}h0`).join('');
+}
+
+function drawPlot({ series, isTime, isFromZero }, xRange, width) {
+  const values = series.flatMap(({ points }) => points.map(([, y]) => y));
+  const [low, high] = isFromZero ? [0, Math.max(...values.filter(Number.isFinite)) || 1] : extent(values);
   const yStep = roundStep((high - low) / 6);
   const yRange = [Math.floor(low / yStep) * yStep, Math.ceil(high / yStep) * yStep];
   const toX = scale(xRange, MARGIN.left, width - MARGIN.right);
@@ -70,18 +78,19 @@ function drawPlot({ series, isTime }, xRange, width) {
     ticks(xRange, xStep).filter((x) => toX(x) < width - 40).map((x) =>
       svg('text', { x: toX(x), y: HEIGHT - 8, 'text-anchor': 'middle' }, isTime ? timestamp(x).split(' ').at(-1) : number(x))),
     series.map(({ points }, at) => svg('path', { class: `series-${at}`, d: linePath(points, toX, toY) })),
+    series.map(({ points }, at) => svg('path', { class: `dots series-${at}`, d: dotPath(points, toX, toY) })),
   ];
 }
 
 /** Draws a result of `findSeries`. The legend shows the values at the time that the pointer or the arrow keys choose. */
 export function lineChart(found) {
-  const { series, isTime, total } = found;
+  const { series, isTime, total, label = 'Chart of the result', digits = 6 } = found;
   const times = [...new Set(series.flatMap(({ points }) => points.map(([x]) => x)))].sort((a, b) => a - b);
   const xRange = extent(times);
   const plot = svg('g', {});
   const cursor = svg('line', { class: 'cursor', y1: MARGIN.top, y2: HEIGHT - MARGIN.bottom });
   const legend = html('figcaption.legend');
-  const image = svg('svg', { height: HEIGHT, tabindex: 0, role: 'img', 'aria-label': 'Chart of the result' }, plot, cursor);
+  const image = svg('svg', { height: HEIGHT, tabindex: 0, role: 'img', 'aria-label': label }, plot, cursor);
   const figure = html('figure.chart', image, legend);
   const pixels = () => [MARGIN.left, figure.clientWidth - MARGIN.right];
   let chosen = times.length - 1;
@@ -92,7 +101,7 @@ export function lineChart(found) {
     cursor.setAttribute('transform', `translate(${scale(xRange, ...pixels())(time)})`);
     update(legend, html('span', isTime ? `${timestamp(time)} UTC` : number(time)), series.map(({ name, points }, at) => {
       const value = points.find(([x]) => x === time)?.[1];
-      return html('span.key', html(`i.series-${at}`), name, html('strong', Number.isFinite(value) ? Number(value.toPrecision(6)) : '–'));
+      return html('span.key', html(`i.series-${at}`), `${name}:`, html('strong', Number.isFinite(value) ? Number(value.toPrecision(digits)) : '–'));
     }), total > series.length && html('span', `${number(total - series.length)} more series are not drawn`));
   }
   image.onpointermove = ({ offsetX }) => {

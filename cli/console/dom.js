@@ -58,6 +58,11 @@ export const empty = (...text) => html('p.empty', text);
 export const subline = (...text) => html('div.subline', text);
 export const bar = (share) => html('span.bar', html('span', { style: { width: `${Math.min(100, 100 * share || 0)}%` } }));
 
+/** Creates links to the views of a page. A view is the rest of its fragment and a title. */
+export function tabs(page, views, current) {
+  return html('div.tabs', views.map(([view, title]) => html('a', { href: `#${page}/${view}`, 'aria-current': view === current && 'true' }, title)));
+}
+
 export function card(title, note, ...content) {
   return html('section.card', { 'aria-label': title }, html('header', html('h2', title), html('div.muted', note)), content);
 }

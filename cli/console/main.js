@@ -2,23 +2,28 @@
 
 import { login, logOut } from './api.js';
 import { findProblems } from './attention.js';
+import { databasePicker } from './databases.js';
 import { badge, button, errorBox, html, subline, svg, update } from './dom.js';
 import { count } from './format.js';
 import { monitor, startMonitor, watchMonitor } from './monitor.js';
 import { activityPage } from './pages/activity.js';
 import { chunksPage } from './pages/chunks.js';
+import { historyPage } from './pages/history.js';
 import { jobsPage } from './pages/jobs.js';
 import { loginPage } from './pages/login.js';
 import { overviewPage } from './pages/overview.js';
 import { sqlPage } from './pages/sql.js';
+import { statementsPage } from './pages/statements.js';
 
 const THEME_KEY = 'hypertide.theme';
 // `create` gets a signal that fires when the user leaves the page, and the rest of the fragment.
 const PAGES = [
   { path: 'overview', title: 'Overview', create: overviewPage, icon: 'M3 3h14v6H3zM3 11h14v6H3zM6 6h1M6 14h1' },
+  { path: 'history', title: 'History', create: historyPage, icon: 'M3 3v14h14M6 13l4-5 3 3 4-6' },
   { path: 'chunks', title: 'Chunks', create: chunksPage, icon: 'M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z' },
   { path: 'sql', title: 'SQL', create: sqlPage, icon: 'M3 5l5 5-5 5M10 15h7' },
   { path: 'activity', title: 'Activity', create: activityPage, icon: 'M2 10h3l3-6 4 12 3-6h3' },
+  { path: 'statements', title: 'Statements', create: statementsPage, icon: 'M3 5h14M3 10h9M3 15h5' },
   { path: 'jobs', title: 'Jobs', create: jobsPage, icon: 'M10 3a7 7 0 1 0 .01 0M10 6v4l3 2' },
 ];
 
@@ -46,8 +51,9 @@ function showConsole() {
   document.body.replaceChildren(html('div.frame',
     html('aside',
       html('div.brand', html('img', { src: 'console/logo.svg', alt: '' }), 'Hypertide'),
+      databasePicker(),
       links,
-      html('div.account', html('div', html('strong', login.role), subline(`in ${login.database}`),
+      html('div.account', html('div', html('strong', login.role),
         subline(`Hypertide ${document.querySelector('meta[name=release]').content}`)),
         html('div.row', button('Theme', toggleTheme), button('Log out', logOut)))),
     html('main.stack', html('header.row.apart', heading, health), outage, content)));

@@ -4,7 +4,7 @@
 const NUMBERS = new Set([20, 21, 23, 26, 700, 701, 1700]);
 const INTEGERS = new Set([20, 21, 23]);
 const TIMES = new Set([1082, 1114, 1184]);
-const SERIES_MAX = 8;
+export const SERIES_MAX = 8;
 
 export const isNumber = (column) => NUMBERS.has(column.type);
 
@@ -30,7 +30,7 @@ export function findSeries({ columns, rows }) {
   for (const row of rows) {
     const x = isTime ? parseTime(row[axis]) : parseFloat(row[axis]);
     if (Number.isNaN(x)) continue;
-    const label = labels.map((at) => row[at] ?? 'NULL');
+    const label = labels.map((at) => (isNumber(columns[at]) ? `${columns[at].name} ` : '') + (row[at] ?? 'NULL'));
     for (const at of values) {
       const name = (values.length > 1 || labels.length === 0 ? [...label, columns[at].name] : label).join(' · ');
       const key = `${at} ${name}`;

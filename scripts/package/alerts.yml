@@ -30,7 +30,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} chunks cannot be read"
-          description: Start the missing data nodes; hypertide chunk ls names them.
+          description: Start the missing data nodes; the console names them, and the tables of all databases.
       - alert: HypertideChunksUnderReplicated
         expr: max by (job) (hypertide_chunks_under_replicated) > 0
         for: 30m
@@ -72,7 +72,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "a job failed at {{ $labels.instance }}"
-          description: The view timescaledb_information.job_errors shows the reason.
+          description: The console and the log name the job, its database and the reason.
       - alert: HypertideCertificateExpires
         expr: hypertide_certificate_expiry_seconds < 30 * 86400
         for: 1h

@@ -1,45 +1,32 @@
 // Running and slow statements of all access nodes.
 
-import { poll, query, records, request } from '../api.js';
+import { poll, query, request } from '../api.js';
+import { sessionName } from '../attention.js';
 import { badge, button, card, empty, errorBox, html, openDialog, subline, table, update } from '../dom.js';
-import { createEditor, highlight } from '../editor.js';
+import { highlight } from '../editor.js';
 import { count, duration, relative } from '../format.js';
-import { planText } from '../result.js';
+import { planButton } from '../plan_dialog.js';
 
 const PAUSE_MS = 2000;
-// The server keeps 1,024 bytes of a statement, without a character that it would have to split.
-const CUT_BYTES_MIN = 1021;
+const BLOCKERS_MAX = 3;
 const SESSIONS = `
   SELECT pid, usename AS role, datname AS database, application_name AS application, state, query AS sql,
          wait_event_type = 'Lock' AS waits, 1000 * extract(epoch FROM now() - state_change) AS ms,
-         (1000000 * extract(epoch FROM state_change))::bigint AS since
-  FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND state IS NOT NULL ORDER BY state_change`;
+         (1000000 * extract(epoch FROM state_change))::bigint AS since, pg_blocking_pids(pid) AS blockers
+  FROM pg_stat_activity WHERE pid <> pg_backend_pid() ORDER BY state_change`;
 
-async function loadPlan(sql, { role, database }) {
-  try {
-    return planText(records(await request('plan', { sql, role, database })).flat().map(Object.values));
-  } catch (error) {
-    return error.state === '42P02' ? empty('The values of parameters are not kept. Write them in the places of $1, $2, …') : errorBox(error);
-  }
-}
+const blockersOf = ({ blockers }) => blockers?.match(/\d+/g) ?? [];
 
-function showPlan(statement) {
-  const editor = createEditor();
-  const plan = html('div');
-  async function replan() {
-    update(plan, empty('Planning…'));
-    update(plan, await loadPlan(editor.area.value, statement));
-  }
-  editor.setText(statement.sql.trim());
-  openDialog('Plan', html('div.card', editor.element,
-    html('footer', button('Plan again', replan), `Planned now, as ${statement.role}. The statement does not run.`)), plan);
-  if (new Blob([statement.sql]).size < CUT_BYTES_MIN) replan();
-  else update(plan, empty('Only the start of this statement is kept. Complete it above.'));
-}
-
-function planButton(row) {
-  const hasPlan = row.database && /^(\s|\(|--.*\n|\/\*([^*]|\*(?!\/))*\*\/)*(select|with|values|table|insert|update|delete|merge)\b/i.test(row.sql);
-  return hasPlan && button('Plan', () => showPlan(row));
+function describeState(row, sessions) {
+  const name = (pid) => (pid === '0' ? 'a session of a silent node' : sessionName(sessions.find((other) => other.pid === pid) ?? { pid }));
+  const blocked = sessions.filter((other) => blockersOf(other).includes(row.pid)).length;
+  const blockers = blockersOf(row);
+  return [
+    row.waits === 't' ? badge('waits for a lock', 'warn') : badge(row.state, row.state === 'active' ? 'info' : 'warn'),
+    blockers.slice(0, BLOCKERS_MAX).map((pid) => subline(`behind ${name(pid)}`)),
+    blockers.length > BLOCKERS_MAX && subline(`and ${blockers.length - BLOCKERS_MAX} more`),
+    blocked > 0 && subline(`blocks ${count(blocked, 'session')}`),
+  ];
 }
 
 /** Returns a button that signals a session, unless that has moved on to another statement. */
@@ -50,15 +37,18 @@ function signalButton({ pid, since, state }, reload) {
 }
 
 function drawActivity([[sessions], slow], reload) {
-  const busy = sessions.filter((row) => row.state !== 'idle');
+  // Sessions that this role may not see have no state. An idle one can hold an advisory lock.
+  const visible = sessions.filter((row) => row.state);
+  const blockers = new Set(sessions.flatMap(blockersOf));
+  const busy = visible.filter((row) => row.state !== 'idle' || blockers.has(row.pid));
   const text = ['Statement', (row) => html('div.statement.clamped', { title: row.sql }, highlight(row.sql)), 'wide'];
   const role = ['Role', (row) => [row.role, subline(`in ${row.database ?? 'a dropped database'}`)]];
   return [
-    card('Running statements', count(sessions.length - busy.length, 'idle session'), table([
+    card('Running statements', count(visible.length - busy.length, 'idle session'), table([
       text,
       role,
       ['Session', (row) => [row.pid, subline(row.application)]],
-      ['State', (row) => (row.waits === 't' ? badge('waits for a lock', 'warn') : badge(row.state, row.state === 'active' ? 'info' : 'warn'))],
+      ['State', (row) => describeState(row, sessions)],
       ['For', (row) => duration(row.ms), 'number'],
       ['', (row) => [planButton(row), signalButton(row, reload)], 'actions'],
     ], busy, 'No statement is running that this role may see.')),

@@ -80,7 +80,7 @@ class ChunkPage {
     this.element.firstChild.hidden = !chosen;
     if (chosen?.id !== this.table) this.choose(chosen?.id);
     if (this.picker.value !== String(this.table)) this.picker.value = this.table;
-    if (!chosen) update(this.below, html('div.card', empty('This role can read no table yet.')));
+    if (!chosen) update(this.below, html('div.card', empty('This role can read no table in this database.')));
   }
 
   load(signal) {

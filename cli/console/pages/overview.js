@@ -1,14 +1,17 @@
-// The first page: problems, rates, nodes, the archive and tables.
+// The first page: problems, rates, databases, nodes, the archive and tables.
 
-import { poll, query } from '../api.js';
+import { login, poll, request } from '../api.js';
 import { findProblems } from '../attention.js';
 import { sparkline } from '../chart.js';
+import { listDatabases, pageLink } from '../databases.js';
 import { badge, bar, button, card, empty, html, subline, table, update } from '../dom.js';
-import { byName, bytes, compact, count, duration, number, quoted, tableName, timestamp } from '../format.js';
+import { byName, bytes, compact, count, duration, number, quoted, relative, tableName, timestamp } from '../format.js';
 import { monitor, watchMonitor } from '../monitor.js';
 import { openInEditor } from './sql.js';
 
-const SIZES_PAUSE_MS = 30_000;
+const SIZES_PAUSE_MS = 10_000;
+const LINKS_MAX = 10;
+const TABLE_FAULTS = [['unavailable', 'unreadable', 'bad'], ['damaged', 'damaged', 'bad'], ['under_replicated', 'with too few replicas', 'warn']];
 const TABLES_STEP = 25;
 const STATE_TONES = { up: 'good', down: 'bad', full: 'bad', joining: 'info', running: 'good', failing: 'bad', starting: 'info', restoring: 'info' };
 
@@ -36,7 +39,8 @@ function nodeCards({ nodes, leader }) {
   return html('div.nodes',
     card('Access nodes', null, table([
       name,
-      ['State', (node) => html('div.row', stateBadge(node), node.name === leader && badge('leader', 'info'))],
+      ['State', (node) => html('div.row', stateBadge(node), node.name === leader && badge('leader', 'info'),
+        node.membership === 'learner' && badge('learner', 'info'))],
     ], of('access'))),
     card('Data nodes', null, table([
       name,
@@ -50,8 +54,10 @@ function nodeCards({ nodes, leader }) {
     ], of('data'), 'No data node has joined yet.')));
 }
 
-function archiveCard({ archive }) {
-  return card('Archive', archive && archive.state !== 'restoring' && `a round every ${duration(archive.every_ms)}`, table([
+function archiveCard({ archive, last_backup: backup }) {
+  const notes = [archive && archive.state !== 'restoring' && `a round every ${duration(archive.every_ms)}`,
+    backup && `last full backup: ${relative(backup - Date.now())}`];
+  return card('Archive', notes.filter(Boolean).join(' · '), table([
     ['Location', ({ location, error }) => [location, error && subline(`Last error: ${error}`)], 'wide'],
     ['State', stateBadge],
     ['Restorable (UTC)', ({ range, gaps }) => [range?.map(timestamp).join(' to ') ?? '–', gaps > 0 && subline(count(gaps, 'earlier gap'))]],
@@ -61,36 +67,54 @@ function archiveCard({ archive }) {
   ['The cluster has no archive. Begin a continuous backup with ', html('code', 'hypertide archive start'), '.']));
 }
 
-function tableList(tables, sizes) {
-  const size = (row) => sizes.get(row.oid) ?? 0;
-  const largest = Math.max(...tables.map(size));
+function problemBox({ tone, title, advice, command, links }) {
+  return html(`div.callout.${tone}`, html('strong', title), html('p', advice, ' ', command && html('code', command)),
+    html('div.legend', links.slice(0, LINKS_MAX).map(pageLink), links.length > LINKS_MAX && `and ${number(links.length - LINKS_MAX)} more`));
+}
+
+function faultBadges(broken) {
+  return TABLE_FAULTS.map(([state, text, tone]) => {
+    const chunks = broken.reduce((sum, row) => sum + row[state], 0);
+    return chunks > 0 && badge(`${count(chunks, 'chunk')} ${text}`, tone);
+  });
+}
+
+function databaseCard(sizes) {
+  const name = (row) => (row.may_connect ? pageLink({ text: row.name, database: row.name, fragment: '#overview' }) : row.name);
+  return card('Databases', null, table([
+    ['Name', (row) => html('div.row', name(row), row.name === login.database && badge('current', 'info'))],
+    ['Owner', (row) => row.owner, 'muted'],
+    ['', ({ broken_tables: broken, failing_jobs: jobs }) =>
+      html('div.legend', faultBadges(broken), jobs.length > 0 && badge(count(jobs.length, 'failed job'), 'warn')), 'wide'],
+    ['Tables', (row) => number(row.tables), 'number'],
+    ['Row data', (row) => (sizes[row.name] ? bytes(Object.values(sizes[row.name]).reduce((a, b) => a + b, 0)) : '–'), 'number'],
+  ], listDatabases()));
+}
+
+function tableList(tables, sizes, limit) {
+  const size = (row) => sizes[row.id] ?? 0;
+  const broken = Map.groupBy(monitor.report.databases.flatMap((row) => row.broken_tables), (row) => row.id);
+  const shown = tables.toSorted((a, b) => broken.has(b.id) - broken.has(a.id) || size(b) - size(a)).slice(0, limit);
+  const largest = Math.max(...shown.map(size));
   const peek = (row) => openInEditor(`SELECT * FROM ${quoted(row.schema)}.${quoted(row.name)} LIMIT 100;`);
   return table([
-    ['Name', (row) => html('a', { href: `#chunks/${row.id}` }, tableName(row))],
+    ['Name', (row) => html('div.legend', html('a', { href: `#chunks/${row.id}` }, tableName(row)), faultBadges(broken.get(row.id) ?? []))],
     ['Kind', (row) => row.kind, 'muted'],
     ['Chunks', (row) => number(row.chunks), 'number'],
     ['Replicas', (row) => row.replicas ?? 'all nodes', 'number'],
-    ['Size of files', (row) => (sizes.has(row.oid) ? bytes(size(row)) : '–'), 'number'],
+    ['Row data', (row) => (row.id in sizes ? bytes(size(row)) : '–'), 'number'],
     ['', (row) => bar(size(row) / largest)],
     ['', (row) => button('Query', () => peek(row), { 'aria-label': `Query ${tableName(row)}` }), 'actions'],
-  ], tables.toSorted((a, b) => size(b) - size(a)),
-  ['This role can read no table yet. Bring data with ', html('code', 'hypertide load'), ' or ', html('code', 'hypertide import'), '.']);
-}
-
-async function loadSizes(oids, signal) {
-  if (!oids) return new Map();
-  const [rows] = await query([`SELECT oid, pg_total_relation_size(oid) AS size FROM pg_class WHERE oid IN (${oids})`], signal);
-  // A size is unknown while a data node does not answer.
-  return new Map(rows.filter(({ size }) => size !== null).map(({ oid, size }) => [Number(oid), Number(size)]));
+  ], shown, [`This role can read no table in ${login.database}. Choose another database, or bring data with `,
+    html('code', 'hypertide load'), ' or ', html('code', 'hypertide import'), '.']);
 }
 
 export function overviewPage(left) {
   const page = html('div.stack', empty('Loading…'));
   let limit = TABLES_STEP;
-  let measured = '';
-  let sizes = { known: new Map() };
-  const measure = poll((signal) => loadSizes(measured, signal), (known, error) => {
-    sizes = { known: known ?? new Map(), error };
+  let sizes = { known: {} };
+  poll((signal) => request('sizes', {}, signal), (known, error) => {
+    sizes = { known: known ?? {}, error };
     draw();
   }, SIZES_PAUSE_MS, left);
 
@@ -101,22 +125,16 @@ export function overviewPage(left) {
   function draw() {
     if (!monitor.report) return;
     const { cluster, tables } = monitor.report;
-    const shown = tables.toSorted((a, b) => b.chunks - a.chunks).slice(0, limit);
-    const oids = shown.map((row) => row.oid).sort().join();
-    if (oids !== measured) {
-      measured = oids;
-      measure();
-    }
     update(page,
-      html('div.stack.tight', findProblems(monitor.report).map(({ tone, title, advice, command }) =>
-        html(`div.callout.${tone}`, html('strong', title), html('p', advice, ' ', command && html('code', command))))),
+      html('div.stack.tight', findProblems(monitor.report).map(problemBox)),
       html('div.tiles', rateTile('Rows written per second', 'rows'), rateTile('Statements per second', 'statements'),
         cluster && clusterTiles(cluster)),
+      databaseCard(sizes.known),
       cluster ? [nodeCards(cluster), archiveCard(cluster)]
         : card('Nodes', null, empty('Only superusers and members of pg_monitor see the nodes and the archive.')),
-      card('Tables', sizes.error ? `Sizes are not current: ${sizes.error.message}` : count(tables.length, 'table'),
-        tableList(shown, sizes.known),
-        tables.length > limit && html('footer', `The ${limit} with the most chunks`, button('Show more', showMore))));
+      card('Tables', sizes.error ? `Sizes are not current: ${sizes.error.message}` : `${count(tables.length, 'table')} in ${login.database}`,
+        tableList(tables, sizes.known[login.database] ?? {}, limit),
+        tables.length > limit && html('footer', 'Those with problems, then the largest', button('Show more', showMore))));
   }
   watchMonitor(draw, left);
   return page;

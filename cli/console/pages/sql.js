@@ -1,9 +1,11 @@
 // The SQL editor. It keeps its text, results and running statement while the user visits other pages.
 
 import { login, request } from '../api.js';
+import { Completion } from '../completion.js';
 import { badge, button, errorBox, html, update } from '../dom.js';
 import { createEditor } from '../editor.js';
 import { statementResult } from '../result.js';
+import { SchemaTree } from '../schema_tree.js';
 
 const DRAFT_KEY = `hypertide.draft.${login?.role}`;
 const DRAFT_CHARACTERS_MAX = 100_000;
@@ -12,15 +14,18 @@ SELECT time, round(sin(extract(epoch FROM time) / 7116)::numeric, 3) AS tide
 FROM generate_series(now() - INTERVAL '2 days', now(), INTERVAL '15 minutes') AS time;`;
 
 const editor = createEditor(saveDraft);
+const tree = new SchemaTree(editor.insert);
+const completion = new Completion(editor, () => tree.tables);
 const runButton = button('Run', run, { class: 'primary' });
 const cancelButton = button('Cancel', () => request('cancel').catch(showError), { disabled: true });
 const state = html('div', { role: 'status' });
 const output = html('div.stack');
-const page = html('div.stack', { onkeydown: press },
+const workspace = html('div.stack', { onkeydown: press },
   html('section.card', editor.element, html('footer',
     html('div.row', runButton, cancelButton, state),
-    html('span', html('kbd', 'Ctrl'), ' + ', html('kbd', 'Enter'), ' runs the selection, or else all statements'))),
+    html('span', html('kbd', 'Tab'), ' completes · ', html('kbd', 'Ctrl'), ' + ', html('kbd', 'Enter'), ' runs the selection, or else all statements'))),
   output);
+const page = html('div.workbench', workspace, tree.element, completion.element);
 let isInTransaction = false;
 
 function saveDraft(text) {
@@ -65,6 +70,7 @@ async function run() {
     const place = error?.offset != null && pointAt(selection || value, error.offset);
     output.replaceChildren(html('div.stack', error && errorBox(error, place), statements.map(statementResult)));
     isInTransaction = transaction !== 'idle';
+    if (statements.some(({ result }) => /^(CREATE|ALTER|DROP|COMMIT|SELECT|DO|CALL)/.test(result?.tag))) tree.load();
     update(state, isInTransaction && badge(transaction === 'open' ? 'in a transaction' : 'failed transaction: run ROLLBACK', 'warn'));
   } catch (error) {
     showError(error.state ? error : { message: error.message, hint: 'The statement may have taken effect nevertheless.' });
@@ -83,7 +89,12 @@ export function openInEditor(sql) {
   location.hash = 'sql';
 }
 
-export const sqlPage = () => page;
+export const isEditorBusy = () => isInTransaction || runButton.disabled;
+
+export function sqlPage() {
+  tree.load();
+  return page;
+}
 
 editor.setText(sessionStorage.getItem(DRAFT_KEY) ?? EXAMPLE);
 addEventListener('beforeunload', (event) => {

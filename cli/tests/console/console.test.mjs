@@ -9,6 +9,8 @@ import { after, afterEach, before, test } from 'node:test';
 import { Cluster, launchBrowser, logIn, openConsole, runInEditor, visit } from './harness.mjs';
 
 const ODD_NAME = '<b>bold</b> & \'co\'';
+const FAILING_JOB = `CREATE PROCEDURE restock(id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN RAISE 'sold out'; END $$;
+  SELECT add_job('restock', '1 hour')`;
 const open = new Cluster();
 const secured = new Cluster();
 const complaints = [];
@@ -59,9 +61,11 @@ test('the overview has nodes, rates and sizes, and names stay text', async () =>
 
 test('a time series gets a chart and pages, and a large result is cut', async () => {
   await runInEditor(page, 'SELECT * FROM readings ORDER BY time');
-  await page.locator('.chart path.series-1').waitFor();
+  await page.locator('.chart path.series-1').first().waitFor();
   await click(page, 'Next');
   await see(page, 'Rows 101 to 144');
+  await runInEditor(page, 'SELECT time, device, 5 AS v FROM readings, generate_series(1, 2) device');
+  await see(page.locator('.legend'), 'device 2:5');
   await runInEditor(page, 'SELECT * FROM generate_series(1, 100001)');
   await see(page, 'The first 100,000 rows');
 });
@@ -103,6 +107,80 @@ test('a running statement has a plan, can be cancelled, and is then listed as sl
   await see(page, 'SQLSTATE 57014');
 });
 
+test('the tree follows DDL, and the editor completes names', async () => {
+  await runInEditor(page, 'CREATE SCHEMA plant; CREATE TABLE plant."Pumps" ("Flow rate" real, site text)');
+  const area = page.getByRole('textbox', { name: 'SQL' });
+  await click(page, 'Columns of plant."Pumps"');
+  await area.fill('');
+  await click(page, '"Flow rate"');
+  assert.equal(await area.inputValue(), '"Flow rate"');
+  for (const [start, typed, key, completed] of [
+    ['TABLE ', 'pu', 'Tab', 'plant."Pumps"'],
+    ['SELECT FROM readings r, plant."Pumps" AS p WHERE ', 'p.', 'Tab', 'p."Flow rate"'],
+    ['SELECT FROM readings WHERE ', 'va', 'Tab', 'value'],
+    ['TABLE ', 're', 'Enter', 're\n'],
+    ["SELECT '", 're', 'Tab', 're'],
+  ]) {
+    await area.fill(start);
+    await area.pressSequentially(typed);
+    await area.press(key);
+    assert.equal(await area.inputValue(), start + completed);
+  }
+});
+
+test('the history leads to the slowest statement', async () => {
+  await visit(page, 'Statements');
+  await click(page, 'Reset…');
+  await click(page, 'Reset now');
+  await see(page, 'No statement has run');
+  await open.sql('SELECT pg_sleep(0.1), max(value) FROM readings', 'SELECT pg_sleep(0.2), max(value) FROM readings');
+  await visit(page, 'History');
+  await see(page, /^99th percentile:/);
+  await page.getByRole('link', { name: 'Last day' }).click();
+  await see(page.getByRole('region', { name: 'Memory' }), /^d2:\d/);
+  await page.getByRole('link', { name: 'Find the slow statements' }).click();
+  await see(row('Costliest statements', 'pg_sleep($1)').locator('td').nth(2), /^2$/);
+});
+
+test('a wait names its table and the holder of the lock', async () => {
+  await runInEditor(page, 'BEGIN; LOCK readings');
+  await see(page, 'in a transaction');
+  const waiting = open.sql('DELETE FROM readings WHERE value < 0');
+  await page.getByRole('combobox', { name: 'Database' }).selectOption('postgres');
+  await see(page, 'End it first');
+  await page.keyboard.press('Escape');
+  await visit(page, 'Activity');
+  await see(row('Running statements', 'DELETE'), /behind session \d+ of hypertide \(hypertide console\)/);
+  await visit(page, 'Overview');
+  await see(page.locator('.callout', { hasText: 'lock on hypertide.public.readings' }), /by session \d+ of hypertide/);
+  await runInEditor(page, 'ROLLBACK');
+  await waiting;
+});
+
+test('a failing job of another database is a problem, and leads there', async () => {
+  await open.sql('CREATE DATABASE shop');
+  await open.run('sql', '--database', 'shop', '-c', FAILING_JOB);
+  await visit(page, 'Overview');
+  await see(page, /Job \d+ failed: call of shop.public.restock/);
+  await see(row('Databases', 'shop'), '1 failed job');
+  const token = await tokenOf(page);
+  await page.getByRole('link', { name: 'Jobs of shop' }).click();
+  await row('Latest errors', 'sold out').waitFor();
+  assert.equal(await send(page, token, { overview: {} }), 401);
+  await page.getByRole('combobox', { name: 'Database' }).selectOption('hypertide');
+  await row('Jobs', 'readings').waitFor();
+});
+
+test('only a backup of the whole cluster counts as the last one', async () => {
+  const metrics = async () => (await fetch(`${open.url}metrics`)).text();
+  await open.run('backup', 'create', '--database', 'shop', '--to', `${open.dir}/part`);
+  assert.match(await metrics(), /^hypertide_last_backup_timestamp_seconds\S* 0$/m);
+  await open.run('backup', 'create', '--to', `${open.dir}/whole`);
+  assert.match(await metrics(), /^hypertide_last_backup_timestamp_seconds\S* \d{10}/m);
+  await visit(page, 'Overview');
+  await see(page, 'last full backup');
+});
+
 test('jobs can be paused and run', async () => {
   await visit(page, 'Jobs');
   await see(row('Continuous aggregates', 'daily'), '3 of 3 chunks');
@@ -127,6 +205,9 @@ test('the map zooms by keyboard, and shows a killed node and its return', async 
   await visit(page, 'Overview');
   await see(page, 'Data node d2 is down');
   await see(page, /hypertide\.public\.readings.*Stop no data node/);
+  await see(page.locator('.callout', { hasText: 'too few replicas' }), 'hypertide.public.readings (3)');
+  await see(row('Tables', 'readings'), '3 chunks with too few replicas');
+  await see(row('Tables', 'readings'), /^[1-9][\d.]* (Ki)?B$/);
   await open.run('cluster', 'restart', 'd2');
   await visit(page, 'Chunks');
   await map.locator('.healthy').nth(2).waitFor();
@@ -190,6 +271,7 @@ test('a secured cluster applies its rules for logins and rights', async () => {
   await secured.sql(`CREATE ROLE ann LOGIN PASSWORD 'right'; CREATE ROLE team PASSWORD 'right';
     CREATE ROLE crowded LOGIN PASSWORD 'right' CONNECTION LIMIT 0; CREATE ROLE expired LOGIN PASSWORD 'right' VALID UNTIL '2020-01-01';
     CREATE TABLE hidden (id int); CREATE TABLE granted (id int); GRANT SELECT ON granted TO ann`);
+  await secured.sql('CREATE DATABASE closed', 'REVOKE CONNECT ON DATABASE closed FROM PUBLIC', FAILING_JOB);
   assert.match(secured.url, /^https:/);
   assert.equal((await fetch(secured.url.replace('https', 'http'))).ok, false);
   page = await newTab(secured);
@@ -199,13 +281,25 @@ test('a secured cluster applies its rules for logins and rights', async () => {
   }
   await logIn(page, 'ann', 'right');
   await see(page, 'Only superusers and members of pg_monitor');
-  await see(page, /^1 table$/);
+  await see(page, /^1 table in/);
   assert.equal(await page.getByRole('region', { name: 'Archive' }).count(), 0);
   await runInEditor(page, 'SELECT * FROM hidden');
   await see(page, 'SQLSTATE 42501');
   const token = await tokenOf(page);
   assert.equal(await send(page, token, { chunk_map: { table: 1, columns: 10 } }), 403);
   assert.equal(await send(page, token, { plan: { sql: 'TABLE hidden', role: 'hypertide', database: 'hypertide' } }), 403);
+  assert.equal(await send(page, token, { switch_database: { database: 'closed' } }), 403);
+  await see(page.locator('.tree'), 'granted');
+  assert.doesNotMatch(await page.locator('.tree').innerText(), /hidden/);
+  await visit(page, 'Statements');
+  await see(page, 'No statement has run');
+  await visit(page, 'History');
+  await see(page, 'Only superusers and members of pg_monitor');
+  const reports = await page.evaluate(async () => {
+    const api = await import('/console/api.js');
+    return JSON.stringify([await api.request('overview'), await api.request('sizes')]);
+  });
+  assert.doesNotMatch(reports, /closed|hidden|restock/);
   await secured.sql("ALTER ROLE ann PASSWORD 'new'");
   await page.getByLabel('Password').waitFor();
 });
