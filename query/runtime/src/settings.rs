@@ -39,6 +39,8 @@ pub const DEFAULT_FACTOR: &str = "timescaledb.hypertable_replication_factor_defa
 
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.
 pub const SERVER_VERSION: &str = concat!("15.0 (Hypertide ", env!("CARGO_PKG_VERSION"), ")");
+/// Release of TimescaleDB whose interface Hypertide follows.
+pub const TIMESCALEDB_VERSION: &str = "2.29.2";
 /// Isolation level in which each statement reads the newest snapshot.
 pub(crate) const READ_COMMITTED: &str = "read committed";
 /// Isolation level in which all statements read one snapshot, and a write fails if its rows changed since.
@@ -75,7 +77,7 @@ pub struct SettingDescription {
     pub initial: String,
     pub default: String,
     pub unit: Option<&'static str>,
-    /// PostgreSQL's name for the kind of values: `bool`, `integer`, `enum` or `string`.
+    /// PostgreSQL's name for the kind of values: `bool`, `integer`, `real`, `enum` or `string`.
     pub type_name: &'static str,
     /// Least and greatest value of an integer.
     pub bounds: Option<(i64, i64)>,
@@ -268,6 +270,7 @@ impl Settings {
                 }
                 Kind::Millis => ("integer", Some((0, MILLIS_MAX))),
                 Kind::Int(min, max) => ("integer", Some((min, max))),
+                Kind::Fraction => ("real", None),
                 Kind::FloatDigits => ("integer", Some((1, 3))),
                 Kind::Enum(_) | Kind::Isolation => ("enum", None),
                 _ => ("string", None),

@@ -1,4 +1,4 @@
-//! Refuses a new routine whose text shows that it needs something which Hypertide lacks.
+//! Finds the first thing in the text of a new routine that Hypertide lacks.
 //!
 //! Each statement is planned as far as the declared types and the present tables allow, but nothing runs. All other errors wait
 //! for the call, as in PostgreSQL: a table or a callee may be created later. Planning ends at such an error, so the calls, casts
@@ -60,6 +60,7 @@ pub(super) struct SupportCheck<'a> {
 
 impl SupportCheck<'_> {
     pub(super) async fn run(&self) -> Result<(), Error> {
+        self.check_diagnostics()?;
         let program = &self.routine.program;
         for sql in &program.embedded {
             self.locate(sql.line, self.check_statement(&sql.statement, Some(sql)).await)?;
@@ -82,7 +83,7 @@ impl SupportCheck<'_> {
                 )?;
             }
         }
-        self.check_diagnostics()
+        Ok(())
     }
 
     /// Refuses a row as a target of GET DIAGNOSTICS.
@@ -412,7 +413,8 @@ pub(super) fn keep_unsupported(error: Error) -> Result<(), Error> {
 }
 
 /// Like [`keep_unsupported`], for checks whose errors with the state 0A000 always mean a missing feature.
-fn keep_missing_feature(error: Error) -> Result<(), Error> {
+fn keep_missing_feature(mut error: Error) -> Result<(), Error> {
+    error.cause = Some(ErrorCause::MissingFeature);
     if error.state.0 == "0A000" { Err(error) } else { Ok(()) }
 }
 

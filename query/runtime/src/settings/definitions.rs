@@ -58,6 +58,8 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
     Known("hypertide.enable_statistics", "on", Kind::Bool),
     Known("hypertide.enable_summaries", "on", Kind::Bool),
+    Known("hypertide.refuse_unsupported_routines", "off", Kind::Bool),
+    Known("hypertide.timescaledb_version", super::TIMESCALEDB_VERSION, Kind::Version),
     Known("hypertide.exchange_min_rows", "200000", Kind::Int(-1, i32::MAX as i64)),
     Known(
         "hypertide.read_consistency",
@@ -89,6 +91,9 @@ const SETTINGS: &[Known] = &[
     Known("max_index_keys", "32", Kind::Fixed),
     Known("max_prepared_transactions", "0", Kind::Fixed),
     Known("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256"])),
+    Known("pg_trgm.similarity_threshold", "0.3", Kind::Fraction),
+    Known("pg_trgm.strict_word_similarity_threshold", "0.5", Kind::Fraction),
+    Known("pg_trgm.word_similarity_threshold", "0.6", Kind::Fraction),
     Known("plpgsql.check_asserts", "on", Kind::Bool),
     Known("plpgsql.extra_errors", "none", Kind::Enum(&["none"])),
     Known("plpgsql.extra_warnings", "none", Kind::Enum(&["none"])),

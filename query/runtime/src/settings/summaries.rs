@@ -6,7 +6,12 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
     ("Statements", &[
         ("application_name", "Name of the client in pg_stat_activity."),
         ("client_min_messages", "Lowest level of the messages that the client receives."),
+        ("hypertide.refuse_unsupported_routines", "Makes unsupported SQL in a new routine an error instead of a warning."),
+        ("hypertide.timescaledb_version", "Version of the extension timescaledb in pg_extension."),
         ("idle_session_timeout", "Time for which a session may be idle outside of a transaction."),
+        ("pg_trgm.similarity_threshold", "Least similarity that satisfies the operator %."),
+        ("pg_trgm.strict_word_similarity_threshold", "Least similarity that satisfies the operators <<% and %>>."),
+        ("pg_trgm.word_similarity_threshold", "Least similarity that satisfies the operators <% and %>."),
         ("search_path", "Schemas in which names without a schema are looked up."),
         ("statement_timeout", "Time limit of a statement."),
         ("timescaledb.default_chunk_time_interval", "Chunk interval of a new hypertable that names none."),

@@ -28,6 +28,10 @@ pub(super) enum Kind {
     Millis,
     /// An integer within these bounds.
     Int(i64, i64),
+    /// A number from 0 to 1.
+    Fraction,
+    /// Three numbers with periods between them.
+    Version,
     /// One of these words.
     Enum(&'static [&'static str]),
     /// A supported isolation level.
@@ -94,6 +98,17 @@ pub(super) fn check(known: &Known, value: &str, settings: &Settings) -> Result<S
             .ok()
             .filter(|number| (min..=max).contains(&number))
             .map(|number| number.to_string()),
+        Kind::Fraction => value
+            .trim()
+            .parse::<f64>()
+            .ok()
+            .filter(|number| (0.0..=1.0).contains(number))
+            .map(|number| number.to_string()),
+        Kind::Version => value
+            .split('.')
+            .map(|part| part.parse::<u16>().is_ok())
+            .eq([true; 3])
+            .then(|| value.to_owned()),
         Kind::Enum(words) => one_of(words, value),
         Kind::Isolation if value.eq_ignore_ascii_case(SERIALIZABLE) => {
             return Err(no_serializable());

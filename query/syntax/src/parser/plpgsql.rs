@@ -1,7 +1,7 @@
 //! Parser of the bodies of routines: PL/pgSQL, and lists of SQL statements.
 //!
-//! It resolves labels and the names of variables, and parses all SQL in a body, so that a routine that uses something
-//! unsupported is refused when it is created. Types, tables and functions are looked up when a statement first runs.
+//! It resolves labels and the names of variables, and parses all SQL in a body. Unsupported SQL becomes a statement
+//! that fails when it runs. Types, tables and functions are looked up when a statement first runs.
 
 mod blocks;
 mod body_tokens;

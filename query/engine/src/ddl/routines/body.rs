@@ -6,6 +6,7 @@ use hypertide_meta::catalog::{Relation, Routine, ViewSource};
 use hypertide_proto::routine::{RoutineDefinition, RoutineLanguage, RoutineType};
 use hypertide_runtime::Error;
 use hypertide_sql::{
+    ErrorCause,
     binder::{routine::value_type, statement::TemporalLiteral},
     parser::{
         Statement,
@@ -33,7 +34,7 @@ use sqlparser::{
 };
 
 use crate::{
-    Session,
+    Notice, Session,
     admin::{call, registry},
     session::{
         Frame,
@@ -96,18 +97,13 @@ pub(super) async fn define_body(
     if !is_restored
         && (definition.has_standard_body || session.settings.on("check_function_bodies"))
     {
-        if definition.language == RoutineLanguage::PlPgSql {
-            return session.validate_routine(&RoutineCode::of_routine(frame, routine)?).await;
-        }
-        let statements = check_statements(frame, routine).await.map_err(|mut error| {
-            error.context = Some(format!("SQL function \"{}\"", routine.header.name));
-            error.without_position()
-        })?;
         if definition.has_standard_body {
+            let statements = bind_statements(frame, routine).await?;
             Arc::make_mut(&mut routine.definition).body =
                 join_statements(&definition, &statements)?;
         }
-        session.validate_sql_routine(&RoutineCode::of_routine(frame, routine)?).await?;
+        let checked = Box::pin(check_body(session, frame, routine)).await;
+        checked.or_else(|error| warn_of_unsupported(session, routine, error))?;
     }
     if definition.has_standard_body {
         routine.sources.extend(find_sources(&frame.snapshot.image.catalog, &routine.definition)?);
@@ -118,7 +114,51 @@ pub(super) async fn define_body(
     Ok(())
 }
 
+async fn check_body(session: &mut Session, frame: &Frame, routine: &Routine) -> Result<(), Error> {
+    if routine.definition.language == RoutineLanguage::PlPgSql {
+        return session.validate_routine(&RoutineCode::of_routine(frame, routine)?).await;
+    }
+    if !routine.definition.has_standard_body {
+        bind_statements(frame, routine).await?;
+    }
+    session.validate_sql_routine(&RoutineCode::of_routine(frame, routine)?).await
+}
+
+/// Turns the error of a missing feature into a warning. Applications replay old migrations, whose routines never run.
+fn warn_of_unsupported(
+    session: &mut Session,
+    routine: &Routine,
+    error: Error,
+) -> Result<(), Error> {
+    if error.cause != Some(ErrorCause::MissingFeature)
+        || session.settings.on("hypertide.refuse_unsupported_routines")
+    {
+        return Err(error);
+    }
+    let error = error.into_inner();
+    session.notice_with(Notice {
+        severity: "WARNING",
+        state: error.state,
+        message: format!(
+            "{} \"{}\" can fail when it runs: {}",
+            routine.definition.kind.noun(),
+            routine.header.name,
+            error.message
+        ),
+        detail: error.context.map(|place| format!("Found in the {place}.")),
+        hint: error.hint,
+    });
+    Ok(())
+}
+
 /// Binds the statements of a body in SQL, and returns their texts.
+async fn bind_statements(frame: &Frame, routine: &Routine) -> Result<Vec<String>, Error> {
+    check_statements(frame, routine).await.map_err(|mut error| {
+        error.context = Some(format!("SQL function \"{}\"", routine.header.name));
+        error.without_position()
+    })
+}
+
 async fn check_statements(frame: &Frame, routine: &Routine) -> Result<Vec<String>, Error> {
     let definition = &routine.definition;
     let instance = frame.user_routines().describe(routine).as_declared();

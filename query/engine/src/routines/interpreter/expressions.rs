@@ -146,7 +146,10 @@ impl Interpreter<'_> {
         may_be_positional: bool,
     ) -> Result<PreparedSql, Error> {
         let StatementVariables { sql, shapes, conflict } = &variables;
-
+        if let Statement::Unsupported(error) = &*sql.statement {
+            self.note_sql(None);
+            return Err((**error).clone().into());
+        }
         let positional = sql.with_parameters.as_ref().filter(|_| may_be_positional);
         let is_positional = positional.is_some();
         let statement = match positional {

@@ -97,14 +97,19 @@ impl BodyParser<'_> {
 
     fn parse_assignment(&mut self) -> Result<StepKind, Error> {
         let target = self.parse_target()?;
-        let unsupported =
-            || Error::unsupported("an assignment to a slice or to a part of an element");
+        let start = self.tokens.at;
+        let refuse = |parser: &mut Self| {
+            parser.tokens.at = start;
+            parser.tokens.take_until(&[";"])?;
+            let error = Error::unsupported("an assignment to a slice or to a part of an element");
+            Ok(StepKind::Perform(parser.embed_refusal(error)))
+        };
         if self.tokens.is_next(&["["]) && self.tokens.is_at(self.tokens.at + 1, ":") {
-            return Err(unsupported());
+            return refuse(self);
         }
         let subscript = self.parse_clause("[", &["]", ":"])?;
         if subscript.is_some() && (!self.tokens.take("]") || self.tokens.is_next(&["[", "."])) {
-            return Err(unsupported());
+            return refuse(self);
         }
         if !self.tokens.take_assignment() {
             return Err(self.tokens.unexpected());
@@ -222,12 +227,13 @@ impl BodyParser<'_> {
             slice = digits.parse().map_err(|_| self.tokens.unexpected())?;
             self.tokens.at += 1;
         }
-        if slice > 1 {
-            return Err(Error::unsupported("an array of several dimensions"));
-        }
         self.tokens.expect("in")?;
         self.tokens.expect("array")?;
-        Ok(LoopKind::Elements(targets, slice, self.parse_expression(&["loop"])?))
+        let mut array = self.parse_expression(&["loop"])?;
+        if slice > 1 {
+            array = self.embed_refusal(Error::unsupported("an array of several dimensions"));
+        }
+        Ok(LoopKind::Elements(targets, slice, array))
     }
 
     /// Parses EXIT or CONTINUE.

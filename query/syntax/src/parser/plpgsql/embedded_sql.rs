@@ -18,7 +18,7 @@ use super::{
     tree::{EmbeddedSql, Sql, VariablePath, VariableUse},
 };
 use crate::{
-    Error,
+    Error, ErrorCause,
     parser::{
         Statement, current_of, parse,
         role::without_password,
@@ -52,7 +52,9 @@ impl BodyParser<'_> {
 
     pub(super) fn embed_expression(&mut self, written: &str) -> Result<Sql, Error> {
         let sql = self.embed(&format!("SELECT {written}"), Some(written))?;
-        match sql.statement.properties().returns_rows {
+        match sql.statement.properties().returns_rows
+            || matches!(*sql.statement, Statement::Unsupported(_))
+        {
             true => Ok(sql),
             false => Err(invalid_syntax("syntax error at or near \"INTO\"")),
         }
@@ -71,7 +73,35 @@ impl BodyParser<'_> {
         self.embed(format!("{prefix}{before} {after}").trim_end(), None)
     }
 
+    /// Adds a statement that fails with this error when it runs.
+    pub(super) fn embed_refusal(&mut self, error: Error) -> Sql {
+        let error = Error { position: None, cause: Some(ErrorCause::MissingFeature), ..error };
+        let sql = Arc::new(EmbeddedSql {
+            id: self.program.embedded.len(),
+            line: self.tokens.last_line(),
+            written: String::new(),
+            is_expression: false,
+            with_parameters: None,
+            text: "".into(),
+            statement: Arc::new(Statement::Unsupported(Box::new(error))),
+            inputs: Vec::new(),
+            uses: Vec::new(),
+            is_only_input: false,
+        });
+        self.program.embedded.push(Arc::clone(&sql));
+        sql
+    }
+
     fn embed(&mut self, original: &str, expression: Option<&str>) -> Result<Sql, Error> {
+        match self.embed_supported(original, expression) {
+            Err(error) if matches!(error.state.0, "0A000" | "25001") => {
+                Ok(self.embed_refusal(error))
+            }
+            embedded => embedded,
+        }
+    }
+
+    fn embed_supported(&mut self, original: &str, expression: Option<&str>) -> Result<Sql, Error> {
         // The parser takes `$1.field` only as a name.
         let mut statement = parse(original, self.header.has_effects).or_else(|error| {
             self.quote_parameters(original)
