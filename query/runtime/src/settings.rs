@@ -364,6 +364,9 @@ fn is_custom(lower: &str) -> bool {
 }
 
 fn unknown(name: &str) -> Error {
+    if name.eq_ignore_ascii_case("default_text_search_config") {
+        return Error::unsupported("text search");
+    }
     let message = format_args!("unrecognized configuration parameter \"{name}\"");
     let mut error = Error::new(SqlState("42704"), message);
     let lower = name.to_ascii_lowercase();

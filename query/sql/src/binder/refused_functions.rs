@@ -27,9 +27,23 @@ pub const REFUSED_FUNCTIONS: &[(&[&str], &str)] = &[
     (&["cagg_migrate"], "Continuous aggregates have only one format."),
 ];
 
+/// Functions of PostGIS that have none of its prefixes.
+const POSTGIS_FUNCTIONS: [&str; 9] = [
+    "addgeometrycolumn",
+    "dropgeometrycolumn",
+    "dropgeometrytable",
+    "find_srid",
+    "geography",
+    "geometry",
+    "geometrytype",
+    "populate_geometry_columns",
+    "updategeometrysrid",
+];
+
 /// Returns the error for a function of TimescaleDB or PostGIS that is not supported; `None` for other names.
 pub fn refuse_timescale_function(name: &str) -> Option<Error> {
-    if name.starts_with("st_") || name.starts_with("postgis_") {
+    if name.starts_with("st_") || name.starts_with("postgis_") || POSTGIS_FUNCTIONS.contains(&name)
+    {
         return Some(Error::unsupported(format_args!("PostGIS function {name}")));
     }
     let (_, hint) = REFUSED_FUNCTIONS.iter().find(|(names, _)| names.contains(&name))?;

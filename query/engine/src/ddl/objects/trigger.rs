@@ -250,6 +250,9 @@ fn find_function<'a>(frame: &'a Frame, name: &ObjectName) -> Result<&'a Routine,
     let (schema, name) = table_name(name)?;
     let mut named = frame.user_routines().named(schema.as_deref(), &name).into_iter();
     let Some(function) = named.find(|one| one.definition.inputs().next().is_none()) else {
+        if matches!(name.as_str(), "tsvector_update_trigger" | "tsvector_update_trigger_column") {
+            return Err(Error::unsupported("text search"));
+        }
         let name = schema.map_or_else(|| name.clone(), |schema| format!("{schema}.{name}"));
         return Err(Error::of("42883", format_args!("function {name}() does not exist")));
     };

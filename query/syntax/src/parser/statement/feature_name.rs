@@ -35,6 +35,25 @@ pub(super) fn statement_name(parser: &Parser<'_>) -> String {
     }
 }
 
+/// Returns the clause of declarative partitioning in the CREATE TABLE that begins at the next token. sqlparser knows only some forms.
+pub(super) fn partitioning_clause(parser: &Parser<'_>) -> Option<&'static str> {
+    let mut depth = 0_i32;
+    for at in parser.index().. {
+        match parser.token_at(at).token {
+            Token::EOF => break,
+            Token::LParen => depth += 1,
+            Token::RParen => depth -= 1,
+            _ => {}
+        }
+        if depth == 0
+            && let Some(clause) = find_phrase(parser, at, "PARTITION BY,PARTITION OF")
+        {
+            return Some(clause);
+        }
+    }
+    None
+}
+
 /// Returns the first of the phrases, which commas separate, that begins at the token with this number.
 fn find_phrase(parser: &Parser<'_>, start: usize, phrases: &'static str) -> Option<&'static str> {
     phrases.split(',').find(|phrase| {

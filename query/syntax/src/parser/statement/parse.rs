@@ -10,7 +10,8 @@ use sqlparser::{
 };
 
 use super::{
-    DropRelations, DroppedKind, PrepareStatement, Statement, cursor, feature_name::statement_name,
+    DropRelations, DroppedKind, PrepareStatement, Statement, cursor,
+    feature_name::{partitioning_clause, statement_name},
     row_change::query_or_change,
 };
 use crate::{
@@ -75,6 +76,13 @@ pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
 }
 
 fn parse_tokens(parser: Parser<'_>, sql: &str, places: &CallPlaces) -> Result<Statement, Error> {
+    if is_word(&parser.peek_token_ref().token, "create")
+        && statement_name(&parser) == "CREATE TABLE"
+        && let Some(clause) = partitioning_clause(&parser)
+    {
+        let error = Error::unsupported(format_args!("{clause} (use create_hypertable instead)"));
+        return Ok(Statement::Unsupported(Box::new(error)));
+    }
     let (mut parser, options) = table_options::take_storage_clauses(parser, sql)?;
     if let Some(mut statement) = parse_by_hand(&mut parser, sql)? {
         end(&mut parser, sql)?;
