@@ -34,7 +34,11 @@ use sqlparser::{
 use super::Frame;
 
 /// Functions that may return another value at every call.
-const VOLATILE: [&str; 13] = [
+const VOLATILE: [&str; 17] = [
+    "gen_random_bytes",
+    "gen_salt",
+    "uuid_generate_v1",
+    "uuid_generate_v1mc",
     "generate_uuidv7",
     "to_uuidv7",
     "random",

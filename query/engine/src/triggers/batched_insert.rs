@@ -212,7 +212,7 @@ impl TriggerBody {
             }
             // Turns change the order in which rows are updated.
             objects.routines_named(&word).next().is_none()
-                && catalog().procedures(&word).iter().all(|own| {
+                && catalog().callable_procedures(&word).iter().all(|own| {
                     own.kind == ProcedureKind::Function
                         && !own.returns_set
                         && (is_value || own.volatility != 'v')

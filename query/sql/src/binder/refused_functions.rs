@@ -1,4 +1,4 @@
-//! Functions of TimescaleDB or PostGIS that are not supported. Their error must not look like that of a typo.
+//! Functions of extensions that are not supported. Their error must not look like that of a typo.
 
 use crate::Error;
 
@@ -25,6 +25,24 @@ pub const REFUSED_FUNCTIONS: &[(&[&str], &str)] = &[
     (&["mcv_agg", "min_n", "max_n", "min_n_by", "max_n_by"], "Use ORDER BY with LIMIT."),
     (&["lttb", "asap_smooth", "timevector"], "Downsample with time_bucket."),
     (&["cagg_migrate"], "Continuous aggregates have only one format."),
+    (
+        &[
+            "pgp_sym_encrypt",
+            "pgp_sym_decrypt",
+            "pgp_sym_encrypt_bytea",
+            "pgp_sym_decrypt_bytea",
+            "pgp_pub_encrypt",
+            "pgp_pub_decrypt",
+            "pgp_pub_encrypt_bytea",
+            "pgp_pub_decrypt_bytea",
+            "encrypt",
+            "decrypt",
+            "encrypt_iv",
+            "decrypt_iv",
+        ],
+        "Encrypt in the application.",
+    ),
+    (&["set_limit", "show_limit"], "Use the setting pg_trgm.similarity_threshold."),
 ];
 
 /// Functions of PostGIS that have none of its prefixes.
@@ -40,7 +58,7 @@ const POSTGIS_FUNCTIONS: [&str; 9] = [
     "updategeometrysrid",
 ];
 
-/// Returns the error for a function of TimescaleDB or PostGIS that is not supported; `None` for other names.
+/// Returns the error for a function of an extension that is not supported; `None` for other names.
 pub fn refuse_timescale_function(name: &str) -> Option<Error> {
     if name.starts_with("st_") || name.starts_with("postgis_") || POSTGIS_FUNCTIONS.contains(&name)
     {

@@ -614,8 +614,12 @@ fn function_name(parts: &[&Ident]) -> Bound<String> {
     };
     match schema.as_str() {
         "pg_catalog" => Ok(name),
-        // CREATE EXTENSION "uuid-ossp" accepts any schema.
-        _ if name == "uuid_generate_v4" => Ok(name),
+        // CREATE EXTENSION accepts any schema.
+        _ if matches!(name.as_str(), "uuid_generate_v4" | "gen_random_uuid")
+            || catalog().extension_function(&name).is_some() =>
+        {
+            Ok(name)
+        }
         "information_schema" if name == EXPAND_ARRAY => Ok(name),
         _ if catalog().procedures(&name).iter().any(|known| known.schema() == schema) => Ok(name),
         _ => {

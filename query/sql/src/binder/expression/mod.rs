@@ -18,6 +18,7 @@ pub(super) mod shared_operands;
 mod subquery;
 mod syntax_function;
 mod toolkit;
+mod trigram_operator;
 pub(super) mod variables;
 mod window;
 

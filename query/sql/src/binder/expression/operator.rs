@@ -3,7 +3,7 @@
 use hypertide_proto::schema::SummaryType;
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
-use super::{cast::title, comparison::compared_type};
+use super::{cast::title, comparison::compared_type, trigram_operator::TrigramOperator};
 use crate::{
     Error,
     binder::{
@@ -129,6 +129,13 @@ impl Binder<'_> {
         }
         let start = right.start;
         let resolved = resolve_operator(name, Some(left.pg_type()), right.pg_type());
+        if resolved.is_err()
+            && let Some(operator) = TrigramOperator::find(name)
+            && operator.takes([left.pg_type(), right.pg_type()])
+            && let Some(setting) = self.schema.function("current_setting", &[PgType::TEXT])
+        {
+            return self.apply_trigram_operator(operator, vec![left, right], setting);
+        }
         let (_, call) = resolved.at_operator(word, start)?;
         if let (Some(comparison), Some(compared)) = (comparison(name), compared_type(&call)) {
             let operands = first_start([&left, &right]);
@@ -310,6 +317,7 @@ pub(in crate::binder) fn operator_name(op: &BinaryOperator) -> Bound<String> {
     match op {
         BinaryOperator::PGCustomBinaryOperator(parts) => match parts.as_slice() {
             [name] => Ok(name.clone()),
+            [_, name] if TrigramOperator::find(name).is_some() => Ok(name.clone()),
             [schema, name] if schema.eq_ignore_ascii_case("pg_catalog") => Ok(name.clone()),
             _ => {
                 let message = format!("operator does not exist: {}", parts.join("."));

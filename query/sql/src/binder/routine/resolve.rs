@@ -137,7 +137,15 @@ found
         }
         let routines = search.routines.iter().map(|own| self.called_parameters(own, search.wanted));
         let routines: Vec<_> = routines.collect();
-        let (at, places) = self.choose_routine(search, &routines, syntax, operands)?;
+        let (at, places) = match self.choose_routine(search, &routines, syntax, operands) {
+            Err(error)
+                if error.state.0 == "42883"
+                    && catalog().extension_function(&syntax.name).is_some() =>
+            {
+                return Ok(None);
+            }
+            chosen => chosen?,
+        };
         let Some(called) = routines.get(at) else { return Ok(None) };
         if called.routine.definition.kind != search.wanted {
             return Err(wrong_kind(syntax, operands, search.wanted).into());

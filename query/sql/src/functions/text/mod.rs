@@ -16,6 +16,7 @@ pub(super) mod quoting;
 mod replacement;
 mod substring;
 mod text_array;
+mod trigrams;
 mod type_cast;
 
 #[cfg(test)]
@@ -40,5 +41,6 @@ pub(super) const FUNCTIONS: &[&[Function]] = &[
     quoting::FUNCTIONS,
     replacement::FUNCTIONS,
     substring::FUNCTIONS,
+    trigrams::FUNCTIONS,
     type_cast::FUNCTIONS,
 ];

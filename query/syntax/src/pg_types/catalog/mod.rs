@@ -123,6 +123,16 @@ impl Procedure {
     }
 }
 
+/// A function of an extension that PostgreSQL ships. It has no entry in `pg_proc` and takes only the calls that no function of a
+/// user takes, since users have defined their own under such names.
+#[derive(Debug)]
+pub struct ExtensionFunction {
+    /// Name of the extension.
+    pub extension: &'static str,
+    /// The overloads.
+    pub forms: Vec<Procedure>,
+}
+
 /// Entry of `pg_operator`.
 #[derive(Debug)]
 pub struct OperatorEntry {
@@ -222,6 +232,7 @@ pub struct Catalog {
     operators: &'static [OperatorEntry],
     /// By source and target type.
     casts: HashMap<(Oid, Oid), CastEntry>,
+    extension_functions: HashMap<&'static str, ExtensionFunction>,
 }
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(tables::load);
@@ -297,6 +308,19 @@ impl Catalog {
     #[must_use]
     pub fn procedures(&self, name: &str) -> &'static [Procedure] {
         named(self.procedures, name, |procedure| procedure.name)
+    }
+
+    /// Finds the function of an extension by its name.
+    #[must_use]
+    pub fn extension_function(&self, name: &str) -> Option<&ExtensionFunction> {
+        self.extension_functions.get(name)
+    }
+
+    /// Returns the functions with this name, also those of extensions.
+    #[must_use]
+    pub fn callable_procedures(&self, name: &str) -> &[Procedure] {
+        self.extension_function(name)
+            .map_or_else(|| self.procedures(name), |own| own.forms.as_slice())
     }
 
     /// Finds a function by its OID.

@@ -92,7 +92,7 @@ pub fn resolve_function(
     }
     let given: Vec<Oid> = arguments.iter().map(|argument| argument.oid).collect();
     let mut candidates: Vec<Candidate<Match>> = catalog()
-        .procedures(name)
+        .callable_procedures(name)
         .iter()
         .filter_map(|procedure| {
             candidate(procedure, GivenArguments { types: arguments, names, is_variadic: variadic })
@@ -155,7 +155,7 @@ pub(super) fn no_function(
 /// Returns the hint for a call that no function takes: the nearest name if there is no function of this one.
 fn no_candidate(name: &str) -> String {
     let names = catalog().all_procedures().iter().map(|procedure| procedure.name);
-    let is_unknown = catalog().procedures(name).is_empty();
+    let is_unknown = catalog().callable_procedures(name).is_empty();
     match is_unknown.then(|| crate::nearest_name(name, names)).flatten() {
         Some(nearest) => format!("Perhaps you meant to call the function \"{nearest}\"."),
         None => "No function matches the given name and argument types. \

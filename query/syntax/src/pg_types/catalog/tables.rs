@@ -8,7 +8,8 @@ use std::{
 };
 
 use super::{
-    CastContext, CastEntry, CastMethod, Catalog, OperatorEntry, Procedure, ProcedureKind, TypeEntry,
+    CastContext, CastEntry, CastMethod, Catalog, ExtensionFunction, OperatorEntry, Procedure,
+    ProcedureKind, TypeEntry,
 };
 use crate::pg_types::pg_type::Oid;
 
@@ -22,6 +23,13 @@ const PROCEDURES: [&str; 4] = [
     include_str!("data/type_functions.tsv"),
     include_str!("data/time_series.tsv"),
     include_str!("data/toolkit.tsv"),
+];
+
+/// Extensions with their functions.
+const EXTENSIONS: [(&str, &str); 3] = [
+    ("pg_trgm", include_str!("data/extensions/pg_trgm.tsv")),
+    ("pgcrypto", include_str!("data/extensions/pgcrypto.tsv")),
+    ("uuid-ossp", include_str!("data/extensions/uuid_ossp.tsv")),
 ];
 
 /// OIDs of types by their names.
@@ -95,7 +103,22 @@ pub(super) fn load() -> Catalog {
         procedure_oids,
         operators: operators.leak(),
         casts,
+        extension_functions: extension_functions(&names),
     }
+}
+
+fn extension_functions(types: &TypeNames) -> HashMap<&'static str, ExtensionFunction> {
+    let mut functions = HashMap::new();
+    for (extension, file) in EXTENSIONS {
+        for form in rows(file, |line| procedure(line, types)) {
+            functions
+                .entry(form.name)
+                .or_insert(ExtensionFunction { extension, forms: Vec::new() })
+                .forms
+                .push(form);
+        }
+    }
+    functions
 }
 
 fn type_entry(mut line: Fields, names: &TypeNames) -> TypeEntry {

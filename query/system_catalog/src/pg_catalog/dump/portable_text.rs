@@ -62,7 +62,12 @@ fn schema_of(relations: &SessionCatalog, name: SearchedName<'_>) -> Option<Strin
             let forms = catalog().procedures(name);
             let is_own =
                 !forms.is_empty() && forms.iter().all(|form| form.schema() == DEFAULT_SCHEMA);
-            is_own.then_some(DEFAULT_SCHEMA)?
+            match catalog().extension_function(name) {
+                Some(own) => {
+                    AvailableExtension::find(own.extension)?.installed_schema(&relations.catalog)?
+                }
+                None => is_own.then_some(DEFAULT_SCHEMA)?,
+            }
         }
         SearchedName::OperatorClass("gin_trgm_ops" | "gist_trgm_ops") => {
             AvailableExtension::find("pg_trgm")?.installed_schema(&relations.catalog)?

@@ -352,7 +352,11 @@ fn print_catalog_call(kernel: &str, arguments: &[SqlText]) -> Option<SqlText> {
     if let Some((target, text)) = input_of.zip(arguments.first()) {
         return Some(text.cast(target.title));
     }
-    let procedures = catalog().all_procedures().iter().filter(|entry| entry.kernel == kernel);
+    let procedures = catalog()
+        .all_procedures()
+        .iter()
+        .chain(catalog().extension_function(kernel).into_iter().flat_map(|own| &own.forms))
+        .filter(|entry| entry.kernel == kernel);
     let name =
         procedures.map(|entry| entry.name).min_by_key(|name| (*name == kernel, name.len()))?;
     Some(match (catalog().type_named(name), arguments) {
