@@ -58,7 +58,7 @@ pub static SYSTEM_TABLES: LazyLock<Vec<SystemTable>> =
 /// Functions of `pg_catalog` without arguments that return rows.
 static FUNCTION_TABLES: &[(&str, &dyn RowSource)] = &[
     ("pg_available_extension_versions", &FromImage(extensions::versions)),
-    ("pg_available_extensions", &FromImage(extensions::available)),
+    ("pg_available_extensions", &FromSession(extensions::available)),
     ("pg_get_keywords", &FromImage(data::keywords)),
     ("pg_show_all_settings", &FromSession(settings::settings)),
     ("pg_timezone_names", &FromImage(settings::time_zones)),
@@ -73,7 +73,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_auth_members", None, Any, &FromImage(roles::members)),
     table(PG_CATALOG, "pg_authid", Some(1260), Define, &FromImage(roles::authid)),
     table(PG_CATALOG, "pg_available_extension_versions", None, Any, &FromImage(extensions::versions)),
-    table(PG_CATALOG, "pg_available_extensions", None, Any, &FromImage(extensions::available)),
+    table(PG_CATALOG, "pg_available_extensions", None, Any, &FromSession(extensions::available)),
     table(PG_CATALOG, "pg_cast", Some(2605), Any, &FromImage(routines::casts)),
     table(PG_CATALOG, "pg_class", Some(PG_CLASS), Any, &FromSession(tables::classes)),
     table(PG_CATALOG, "pg_constraint", Some(2606), Any, &FromImage(tables::constraints)),
@@ -81,7 +81,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_database", Some(1262), Any, &FromImage(database::databases)),
     table(PG_CATALOG, "pg_depend", None, Any, &FromSession(dump::dependencies::dependencies)),
     table(PG_CATALOG, "pg_description", None, Any, &FromImage(descriptions::descriptions)),
-    table(PG_CATALOG, "pg_extension", Some(PG_EXTENSION), Any, &FromImage(extensions::installed)),
+    table(PG_CATALOG, "pg_extension", Some(PG_EXTENSION), Any, &FromSession(extensions::installed)),
     table(PG_CATALOG, "pg_index", Some(2610), Any, &FromSession(indexes::indexes)),
     table(PG_CATALOG, "pg_indexes", None, Any, &FromImage(indexes::index_list)),
     table(PG_CATALOG, "pg_language", None, Any, &FromImage(routines::languages)),

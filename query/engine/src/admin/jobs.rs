@@ -1,6 +1,7 @@
 //! Jobs: the functions that change, remove and run them, and the scheduler of the leading access node.
 
 pub(super) mod alter;
+pub(super) mod background_workers;
 mod config;
 pub(super) mod integer_time;
 mod owner_session;

@@ -121,6 +121,9 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &policies::ADD_TIERING_POLICY,
     &policies::REMOVE_TIERING_POLICY,
     &archive::RECORD_BACKUP,
+    &jobs::background_workers::STOP_BACKGROUND_WORKERS,
+    &jobs::background_workers::START_BACKGROUND_WORKERS,
+    &jobs::background_workers::RESTART_BACKGROUND_WORKERS,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.
@@ -133,6 +136,9 @@ static ROUTINES: LazyLock<Vec<ListedRoutine>> = LazyLock::new(|| {
 /// Finds the function that a call names; `None` if it is another one.
 pub(super) fn find(name: &ObjectName) -> Option<&'static AdminFunction> {
     let (schema, name) = table_name(name).ok()?;
+    // Before TimescaleDB 2.12, these were in the schema of the chunks.
+    let schema = schema
+        .filter(|own| own != "_timescaledb_internal" || !name.ends_with("_background_workers"));
     let is_own = schema.is_none_or(|schema| SCHEMAS.contains(&schema.as_str()));
     FUNCTIONS.iter().copied().find(|function| is_own && function.name == name)
 }

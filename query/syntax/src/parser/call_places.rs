@@ -9,7 +9,8 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr,
-    ObjectName, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor,
+    JoinConstraint, JoinOperator, ObjectName, Query, Select, SelectItem, SetExpr, Statement as Ast,
+    TableFactor, Value,
 };
 
 use super::{
@@ -108,6 +109,11 @@ impl CallPlaces {
             [only] if only.joins.is_empty() && self.called_factor(&only.relation).is_some() => {
                 usize::from(plain)
             }
+            _ if !limited
+                && last_joined(select).is_some_and(|last| self.called_factor(last).is_some()) =>
+            {
+                1
+            }
             _ => {
                 let alone = items(select).filter(|item| self.called(item).is_some()).count();
                 let within: usize = items(select).map(|expr| self.evaluated(expr)).sum();
@@ -159,6 +165,23 @@ fn has_plan(statement: &Ast) -> bool {
         Ast::Explain { statement, .. } | Ast::Prepare { statement, .. } => has_plan(statement),
         _ => false,
     }
+}
+
+/// Returns the last item of FROM if it is joined with every row of those before it.
+fn last_joined(select: &Select) -> Option<&TableFactor> {
+    let last = select.from.last()?;
+    let Some(join) = last.joins.last() else { return Some(&last.relation) };
+    let is_unconditional = match &join.join_operator {
+        JoinOperator::CrossJoin(_) => true,
+        JoinOperator::Join(on)
+        | JoinOperator::Inner(on)
+        | JoinOperator::Left(on)
+        | JoinOperator::LeftOuter(on) => {
+            matches!(on, JoinConstraint::On(Expr::Value(own)) if own.value == Value::Boolean(true))
+        }
+        _ => false,
+    };
+    is_unconditional.then_some(&join.relation)
 }
 
 /// Returns the subquery that is all of FROM.

@@ -5,10 +5,11 @@ use hypertide_meta::{
     Image,
     catalog::{Catalog, DEFAULT_SCHEMA},
 };
+use hypertide_runtime::settings::TIMESCALEDB_VERSION;
 use hypertide_sql::parser::definition::object::BUILT_IN_EXTENSIONS;
 
 use super::{PG_CATALOG, oid};
-use crate::typed_row::typed_row;
+use crate::{row_source::SystemTableContext, typed_row::typed_row};
 
 /// OID of the first extension; the others follow.
 const FIRST_OID: i64 = 13_200;
@@ -20,14 +21,14 @@ const ONLY_FOR_INDEXES: &str =
 #[rustfmt::skip]
 static EXTENSIONS: [AvailableExtension; 9] = [
     extension("plpgsql", "1.0", "PL/pgSQL for DO blocks, functions, procedures and triggers"),
-    extension("timescaledb", "2.29.2", "hypertables, compression, continuous aggregates and policies"),
+    extension("timescaledb", TIMESCALEDB_VERSION, "hypertables, compression, continuous aggregates and policies"),
     extension("timescaledb_toolkit", "1.21.0", "has mergeable statistics such as stats_agg and percentile_agg"),
     extension("btree_gin", "1.3", ONLY_FOR_INDEXES),
     extension("btree_gist", "1.7", ONLY_FOR_INDEXES),
     extension("pg_stat_statements", "1.10", "only its name exists; its view and functions are missing"),
-    extension("pg_trgm", "1.6", ONLY_FOR_INDEXES),
-    extension("pgcrypto", "1.3", "of its functions, only gen_random_uuid exists"),
-    extension("uuid-ossp", "1.1", "of its functions, only uuid_generate_v4 exists"),
+    extension("pg_trgm", "1.6", "has its similarity functions and operators, which use no index"),
+    extension("pgcrypto", "1.3", "has hashes, password hashes and random bytes, but no encryption"),
+    extension("uuid-ossp", "1.1", "generates UUIDs of the versions 1, 3, 4 and 5"),
 ];
 
 /// An extension that can be created.
@@ -53,6 +54,15 @@ impl AvailableExtension {
     pub fn installed_schema<'a>(&self, catalog: &'a Catalog) -> Option<&'a str> {
         let created = catalog.extensions().find(|extension| extension.name == self.name);
         created.map(|extension| extension.schema.as_str()).or(self.fixed_schema())
+    }
+
+    /// Returns the version that a session sees as installed. Programs refuse releases of TimescaleDB that they do not know.
+    fn shown_version<'a>(&self, context: &SystemTableContext<'a>) -> &'a str {
+        context
+            .settings
+            .get("hypertide.timescaledb_version")
+            .filter(|_| self.name == "timescaledb")
+            .unwrap_or(self.version)
     }
 
     fn fixed_schema(&self) -> Option<&'static str> {
@@ -95,13 +105,14 @@ typed_row! {
     }
 }
 
-pub(crate) fn installed(image: &Image) -> Vec<ExtensionRow> {
+pub(crate) fn installed(context: &SystemTableContext<'_>) -> Vec<ExtensionRow> {
+    let image = context.snapshot.defining();
     let rows = numbered(image).map(|(oid, extension, schema)| ExtensionRow {
         oid,
         extname: extension.name.into(),
         extnamespace: oid::of_schema(schema),
         extrelocatable: !extension.is_built_in(),
-        extversion: extension.version.into(),
+        extversion: extension.shown_version(context).into(),
     });
     rows.collect()
 }
@@ -116,13 +127,14 @@ typed_row! {
     }
 }
 
-pub(crate) fn available(image: &Image) -> Vec<AvailableExtensionRow> {
+pub(crate) fn available(context: &SystemTableContext<'_>) -> Vec<AvailableExtensionRow> {
+    let image = context.snapshot.defining();
     let rows = EXTENSIONS.iter().map(|extension| AvailableExtensionRow {
         name: extension.name.into(),
         default_version: extension.version.into(),
         installed_version: extension
             .installed_schema(&image.catalog)
-            .map(|_| extension.version.into()),
+            .map(|_| extension.shown_version(context).into()),
         comment: extension.comment.into(),
     });
     rows.collect()

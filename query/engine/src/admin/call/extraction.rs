@@ -206,22 +206,19 @@ impl CallExtraction {
 
     fn take_from(&mut self, select: &mut Select) -> Result<(), Error> {
         for TableWithJoins { mut relation, joins } in std::mem::take(&mut select.from) {
-            self.take_factor(&mut relation, &select.from)?;
+            self.take_factor(&mut relation, select)?;
             select.from.push(TableWithJoins { relation, joins: Vec::new() });
             for mut join in joins {
-                self.take_factor(&mut join.relation, &select.from)?;
+                self.take_factor(&mut join.relation, select)?;
                 select.from.last_mut().expect("it was pushed").joins.push(join);
             }
         }
         Ok(())
     }
 
-    /// Takes the calls out of an item of FROM, which may read the columns of those `before` it.
-    fn take_factor(
-        &mut self,
-        factor: &mut TableFactor,
-        before: &[TableWithJoins],
-    ) -> Result<(), Error> {
+    /// Takes the calls out of an item of FROM, which may read the columns of those that `select` has so far.
+    fn take_factor(&mut self, factor: &mut TableFactor, select: &Select) -> Result<(), Error> {
+        let before = &select.from;
         let (name, arguments, alias) = match factor {
             TableFactor::Table { name, args: Some(arguments), alias, .. } => {
                 (name, &arguments.args, alias)
@@ -242,9 +239,15 @@ impl CallExtraction {
         self.take_values(&mut call.expressions)?;
         *factor = if !before.is_empty() && call.expressions.iter().any(reads_columns) {
             let table = self.next_table();
-            let LateralCall { calls, factor } = LateralCall::new(call, before, &table)?;
-            self.add_row_calls(table, calls, 0)?;
-            factor
+            let mut lateral = LateralCall::new(call, before, &table)?;
+            if has_effects(admin) {
+                lateral.restrict_to(select.selection.as_ref(), alias.as_ref())?;
+            }
+            self.add_row_calls(table, lateral.calls, 0)?;
+            lateral.factor
+        } else if !before.is_empty() && has_effects(admin) {
+            return Err(Error::unsupported(format_args!("{} in this place", admin.name))
+                .with_hint("In a join, its arguments must read the items before it."));
         } else {
             self.add_call(call)
         };

@@ -1,12 +1,13 @@
 //! A call in FROM whose arguments read the items before it: `FROM hypertables h, show_chunks(h.name) c`.
 //!
 //! The function runs once for each distinct list of arguments that those items give, whatever WHERE says. A lateral subquery
-//! then finds the results for each row. The parser allows this only for functions that change nothing.
+//! then finds the results for each row. A function that changes something is the last item, and runs only for the
+//! rows that pass WHERE.
 
 use std::ops::ControlFlow;
 
 use hypertide_runtime::Error;
-use hypertide_sql::parser::tree_walk::walk_expressions;
+use hypertide_sql::parser::{fold, tree_walk::walk_expressions};
 use sqlparser::ast::{
     Distinct, Expr, SelectItem, TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins,
 };
@@ -70,6 +71,40 @@ impl LateralCall {
         select_in(&mut inner).from = before.to_vec();
         select_in(&mut inner).distinct = Some(Distinct::Distinct);
         Ok(Self { calls: RowCalls::new(inner, vec![call], order, table)?, factor })
+    }
+
+    /// Calls the function exactly once for each row that passes WHERE, which cannot read the results.
+    pub(super) fn restrict_to(
+        &mut self,
+        condition: Option<&Expr>,
+        alias: Option<&TableAlias>,
+    ) -> Result<(), Error> {
+        let call = self.calls.calls.first().expect("there is one call");
+        let own_name = alias.map_or_else(|| call.admin.name.to_owned(), |alias| fold(&alias.name));
+        let mut names: Vec<String> =
+            call.fields().iter().map(|field| field.name().clone()).collect();
+        names
+            .extend(alias.iter().flat_map(|alias| &alias.columns).map(|column| fold(&column.name)));
+        let find_result = |part: &Expr| match part {
+            Expr::Identifier(name) if names.contains(&fold(name)) => ControlFlow::Break(()),
+            Expr::CompoundIdentifier(parts)
+                if parts.first().is_some_and(|first| fold(first) == own_name) =>
+            {
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Continue(()),
+        };
+        if condition.is_some_and(|own| walk_expressions(own, find_result).is_break()) {
+            return Err(Error::unsupported(format_args!(
+                "a condition on the result of {}",
+                call.admin.name
+            )));
+        }
+        let select = select_in(&mut self.calls.query);
+        select.selection = condition.cloned();
+        select.distinct = None;
+        self.calls.needs_distinct_rows = true;
+        Ok(())
     }
 }
 

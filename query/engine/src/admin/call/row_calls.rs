@@ -31,6 +31,8 @@ pub(super) struct RowCalls {
     /// The calls, in the order of their arguments.
     pub(super) calls: Vec<BoundCall>,
     order: Vec<ColumnSource>,
+    /// True if the outer query finds the results by the kept columns, and so could not tell those of equal rows apart.
+    pub(super) needs_distinct_rows: bool,
 }
 
 /// The source of the next columns of the result.
@@ -64,7 +66,7 @@ impl RowCalls {
             let argument = if is_relation { cast_to_text(expr)? } else { expr.clone() };
             items.push(named_item(argument, &format!("{table}_a{}", items.len())));
         }
-        Ok(Self { query, calls, order })
+        Ok(Self { query, calls, order, needs_distinct_rows: false })
     }
 
     /// Runs the inner query and calls the functions for all of its rows.
@@ -81,6 +83,13 @@ impl RowCalls {
         let result_schema = self.result_schema(&schema)?;
         let rows = concat_batches(&schema, &found.try_collect::<Vec<_>>().await?)?;
         let (kept, mut rest) = rows.columns().split_at(self.kept_count(&schema));
+        if self.needs_distinct_rows
+            && values_by_row(kept, rows.num_rows())?.iter().collect::<HashSet<_>>().len()
+                < rows.num_rows()
+        {
+            return Err(Error::unsupported("repeating a call with the same arguments in FROM")
+                .with_hint("Call a function that changes something in the select list."));
+        }
         let mut results = Vec::with_capacity(self.calls.len());
         for call in &self.calls {
             let (columns, later) = rest.split_at(call.expressions.len());

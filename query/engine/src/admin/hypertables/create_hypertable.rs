@@ -147,6 +147,14 @@ async fn create(
     let path = &session.search_path();
     let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     let if_not_exists = arguments.flag("if_not_exists")?;
+    if needs_time_function(&table, arguments)? {
+        // Installation scripts convert all their tables in one block, so an error would leave them without any hypertable.
+        let message = format!(
+            "table \"{name}\" stays an ordinary table: a time partitioning function is not supported"
+        );
+        session.notice("WARNING", "0A000", message);
+        return Ok(row(&table, false));
+    }
     let spec = read_spec(session, &table, arguments, distributed)?;
     if table.hypertable().is_some() {
         return already(session, &table, if_not_exists);
@@ -173,6 +181,19 @@ async fn create(
     warn_of_one_node(session, &made);
     warn_of_few_partitions(session, &made);
     Ok(row(&made, true))
+}
+
+/// Returns true if the call names a function for a column of an ordinary table that cannot be a time dimension by itself.
+fn needs_time_function(table: &Table, arguments: &Arguments) -> Result<bool, Error> {
+    let column = match RangeBuilder::read(arguments)? {
+        Some(range) => range.has_function.then_some(range.column),
+        None if arguments.get("time_partitioning_func").is_some() => {
+            arguments.text("time_column_name")?
+        }
+        None => None,
+    };
+    let Some(column) = column else { return Ok(false) };
+    Ok(table.hypertable().is_none() && !find_column(table, &column)?.column_type.can_be_time())
 }
 
 /// Returns the table in the outcome of a command, and true if the command changed it.

@@ -16,7 +16,7 @@ use tokio::{
     task::{AbortHandle, JoinSet},
 };
 
-use super::run::run_due;
+use super::{background_workers::is_stopped, run::run_due};
 use crate::{Engine, Session};
 
 /// Time between two looks for due jobs.
@@ -57,7 +57,7 @@ pub async fn schedule_jobs(engine: &Arc<Engine>, node: &MetaNode) -> Infallible 
 async fn run_scheduled(engine: Arc<Engine>, job: Job, permits: Arc<Semaphore>) {
     let _permit = permits.acquire().await.expect("nothing closes the semaphore");
     let image = engine.catalog.image();
-    if image.catalog.job(job.id) != Some(&job) {
+    if image.catalog.job(job.id) != Some(&job) || is_stopped(&image.catalog, &job) {
         return;
     }
     let engine = engine.in_database(image.catalog.scope_of_job(&job).database);
