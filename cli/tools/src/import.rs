@@ -251,6 +251,9 @@ async fn connect_target(address: &SqlAddress) -> anyhow::Result<Client> {
     let client = address.connect_untimed("hypertide import").await?;
     let settings = format!("{TEXT_SETTINGS}; SET default_transaction_isolation = 'read committed'");
     client.batch_execute(&settings).await.map_err(in_words)?;
+    // The report lists refused routines and their triggers. Earlier releases lack the setting, and always refuse.
+    let refuse = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'hypertide.refuse_unsupported_routines'";
+    client.batch_execute(refuse).await.map_err(in_words)?;
     Ok(client)
 }
 
