@@ -89,6 +89,13 @@ impl Client {
         self.flight.set_header("x-snapshot", name);
     }
 
+    /// Makes all following statements fail where a policy would apply. [`Self::set_snapshot`] implies this.
+    #[must_use]
+    pub fn without_row_security(mut self) -> Self {
+        self.flight.set_header("x-row-security", "off");
+        self
+    }
+
     /// Sets the write id of the next write, which is then applied once even if it is sent again.
     pub fn set_write_id(&mut self, id: uuid::Uuid) {
         self.flight.set_header("x-write-id", id.to_string());

@@ -2,12 +2,13 @@
 //!
 //! 1. [`snapshot`] and [`source_catalog`] read the definitions as [`steps`].
 //! 2. [`definitions`] rehearses them at the target, and then creates the tables together with the [`progress_tables`].
-//! 3. [`rows`] copies the rows and compares both sides.
+//! 3. [`rows`] copies the rows and compares both sides. `--precopy` ends here, with the [`early_steps`].
 //! 4. [`definitions`] adds keys, views, triggers and jobs. Before the jobs, [`view_rows`] fills and compares the views.
 
 mod bucket_comparison;
 mod checksum;
 mod definitions;
+mod early_steps;
 mod extension_names;
 mod progress_tables;
 mod report;
@@ -20,7 +21,7 @@ mod source_view;
 mod steps;
 mod view_rows;
 
-use std::{path::PathBuf, time::Instant};
+use std::{path::PathBuf, rc::Rc, time::Instant};
 
 use anyhow::{Context, anyhow, bail};
 use hypertide_client::{
@@ -33,7 +34,7 @@ use self::{
     progress_tables::ImportProgress,
     rows::{ConnectionPair, RowCopier},
     snapshot::SourceSnapshot,
-    source::{SourceDatabase, TEXT_SETTINGS},
+    source::{SourceDatabase, TEXT_SETTINGS, connect_data_nodes},
     source_catalog::SourceCatalog,
     steps::StepRunner,
 };
@@ -50,6 +51,17 @@ pub struct Args {
     /// List what would be imported and what cannot be, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Copy the rows while the source is in use, and leave the import open. A further run copies only the pieces that have changed;
+    /// one without this option completes the import.
+    #[arg(long)]
+    precopy: bool,
+    /// In a further run, skip the tables and chunks for which the source's statistics show no write, and list them. This saves a
+    /// scan, but is no proof: statistics lag, and can miss writes.
+    #[arg(long)]
+    trust_statistics: bool,
+    /// A data node of a multi-node source; repeat it for all of them. A further run then reads only the chunks that have changed.
+    #[arg(long, value_name = "URL")]
+    source_data_node: Vec<String>,
     /// Import only this schema; can be repeated.
     #[arg(long, value_name = "NAME")]
     schema: Vec<String>,
@@ -98,10 +110,11 @@ impl Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let start = Instant::now();
     let pauses_jobs = args.pause_jobs;
+    let is_precopy = args.precopy;
     let import = Import::connect(args).await?;
     let found = ImportProgress::find(&import.target).await.map_err(in_words)?;
     let progress = match found {
-        Some(progress) => import.resume(progress)?,
+        Some(progress) => import.resume(progress).await?,
         None => import.begin().await?,
     };
     let Some(mut progress) = progress else { return Ok(()) };
@@ -109,6 +122,14 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let rows = completed.map_err(|error| {
         anyhow!("{error:#}\nthe import is incomplete; the same command continues it")
     })?;
+    if is_precopy {
+        say!(
+            "the target has {} after {:.1} s; to complete the import, stop the source's writers and run the command without --precopy",
+            count(rows, "row"),
+            start.elapsed().as_secs_f64()
+        );
+        return Ok(());
+    }
     if pauses_jobs {
         say!(
             "the imported jobs are paused; to resume one: SELECT alter_job(ID, scheduled => true)"
@@ -129,6 +150,7 @@ struct Import {
     snapshot: SourceSnapshot,
     /// Further connections at the snapshot.
     readers: Vec<Client>,
+    source_nodes: Vec<Rc<Client>>,
     catalog: SourceCatalog,
     address: SqlAddress,
     target: Client,
@@ -154,13 +176,31 @@ impl Import {
                 .context("read the source")?;
         // The readers hold the snapshot from here on.
         snapshot.client.batch_execute("ROLLBACK").await.map_err(in_words)?;
+        let password_file = args.source_password_file.as_deref();
+        let source_nodes =
+            connect_data_nodes(&snapshot.client, &args.source_data_node, password_file)
+                .await
+                .context("--source-data-node")?;
         say!("source: database {} of {}", snapshot.database, snapshot.product);
         if catalog.tables.iter().any(|table| table.is_distributed) {
             say!(
                 "no snapshot covers distributed hypertables: the import completes only in a run during which they do not change"
             );
+            if source_nodes.is_empty() {
+                say!("without --source-data-node, each run reads all their rows twice");
+            }
         }
-        Ok(Self { args, snapshot, readers, catalog, address, target })
+        for table in catalog
+            .tables
+            .iter()
+            .filter(|table| args.precopy && table.key.is_none() && table.bytes > args.piece_bytes())
+        {
+            say!(
+                "{} is copied again as a whole after any change: ANALYZE has found no indexed NOT NULL time or integer in whose order it is stored",
+                table.source_name()
+            );
+        }
+        Ok(Self { args, snapshot, readers, source_nodes, catalog, address, target })
     }
 
     /// Lists what can be carried over, and creates the tables unless this is a dry run.
@@ -199,11 +239,12 @@ impl Import {
             .await
             .map_err(in_words)
             .context("create the schema hypertide_import")?;
+        early_steps::record_routines(target, catalog, &progress).await?;
         target.batch_execute("COMMIT").await.map_err(in_words).context("create the tables")?;
         Ok(Some(progress))
     }
 
-    fn resume(&self, progress: ImportProgress) -> anyhow::Result<Option<ImportProgress>> {
+    async fn resume(&self, mut progress: ImportProgress) -> anyhow::Result<Option<ImportProgress>> {
         if progress.database != self.snapshot.database
             || progress.fingerprint != self.catalog.fingerprint()
         {
@@ -215,18 +256,29 @@ impl Import {
         }
         say!("{}", progress.remarks);
         match &progress.verified_at {
+            Some(moment) if self.args.precopy => bail!(
+                "the import has all rows as of {moment}, and copies no more; complete it without --precopy"
+            ),
             Some(moment) => say!(
                 "continuing an interrupted import: it has all rows as of {moment}, and later changes are not imported"
             ),
             None => say!(
-                "continuing an interrupted import: its snapshot is gone, so the copied rows are checked against a new one"
+                "continuing an earlier run: its snapshot is gone, so the copied rows are checked against a new one"
             ),
         }
-        Ok((!self.args.dry_run).then_some(progress))
+        if self.args.dry_run {
+            return Ok(None);
+        }
+        progress.read_pieces(&self.target).await.map_err(in_words)?;
+        if progress.verified_at.is_none() {
+            early_steps::follow_source(&self.target, &self.catalog, &mut progress).await?;
+        }
+        Ok(Some(progress))
     }
 
     /// Does what is left, and returns the number of rows.
     async fn complete(self, progress: &mut ImportProgress) -> anyhow::Result<u64> {
+        let mut uncompared = None;
         if progress.verified_at.is_none() {
             let mut pairs = Vec::new();
             let addresses =
@@ -234,22 +286,37 @@ impl Import {
             for (source, address) in self.readers.into_iter().zip(addresses) {
                 pairs.push(ConnectionPair { source, target: connect_target(&address).await? });
             }
-            let copier = RowCopier::new(pairs, &self.target, &self.catalog.tables).await?;
-            copier.copy_and_compare(&mut progress.pieces, &self.target).await?;
-            progress.record_verified(&self.target, &self.snapshot.taken_at).await?;
+            let copier =
+                RowCopier::new(pairs, &self.target, &self.catalog.tables, &self.args).await?;
+            uncompared = copier
+                .copy_and_compare(&mut progress.pieces, &self.snapshot.counters, &self.source_nodes)
+                .await?;
+            if !self.args.precopy {
+                progress
+                    .record_verified(&self.target, &self.snapshot.taken_at, uncompared.as_deref())
+                    .await?;
+            }
         } else {
             drop(self.readers);
         }
-        let rows = report::print_checksums(&progress.pieces, &self.catalog.views);
-        definitions::create_rest(&self.target, &self.catalog, progress).await?;
-        ImportProgress::remove(&self.target).await?;
+        drop(self.source_nodes);
+        let rows =
+            report::print_checksums(&progress.pieces, &self.catalog.views, uncompared.as_deref());
+        if self.args.precopy {
+            early_steps::create_keys(&self.target, &self.catalog, progress).await?;
+        } else {
+            definitions::create_rest(&self.target, &self.catalog, progress).await?;
+            ImportProgress::remove(&self.target).await?;
+        }
         Ok(rows)
     }
 }
 
 async fn connect_target(address: &SqlAddress) -> anyhow::Result<Client> {
     let client = address.connect_untimed("hypertide import").await?;
-    let settings = format!("{TEXT_SETTINGS}; SET default_transaction_isolation = 'read committed'");
+    let settings = format!(
+        "{TEXT_SETTINGS}; SET default_transaction_isolation = 'read committed'; SET hypertide.read_consistency = 'linearizable'"
+    );
     client.batch_execute(&settings).await.map_err(in_words)?;
     // The report lists refused routines and their triggers. Earlier releases lack the setting, and always refuse.
     let refuse = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'hypertide.refuse_unsupported_routines'";

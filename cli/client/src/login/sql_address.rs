@@ -24,9 +24,9 @@ impl SqlAddress {
     }
 
     /// Like [`Self::connect`], without the timeouts of the database and the role. They could end the session before its
-    /// first SET.
+    /// first SET. Row security is off, so that a tool fails rather than sees a part of a table.
     pub async fn connect_untimed(&self, application: &str) -> anyhow::Result<Client> {
-        let options = "-c statement_timeout=0 -c idle_session_timeout=0 -c idle_in_transaction_session_timeout=0";
+        let options = "-c statement_timeout=0 -c idle_session_timeout=0 -c idle_in_transaction_session_timeout=0 -c row_security=off";
         self.connect_with(application, options).await
     }
 

@@ -205,7 +205,8 @@ async fn fill(
     (before, after): (&[String], &[String]),
     done: &mut Vec<String>,
 ) -> anyhow::Result<()> {
-    let mut client = Client::connect(&args.cluster.access().await?.flight).await?;
+    let mut client =
+        Client::connect(&args.cluster.access().await?.flight).await?.without_row_security();
     execute(&mut client, before, done).await?;
     let bar = super::bar("loaded", tables.iter().map(|table| table.listed.rows).sum());
     load_rows((args.from.clone(), args.cluster.clone()), tables, &bar).await?;

@@ -317,7 +317,7 @@ impl Loader {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        Client::connect(&self.shared.place.access().await?.flight).await
+        Ok(Client::connect(&self.shared.place.access().await?.flight).await?.without_row_security())
     }
 
     fn open(&self, rows: &StatementRows) -> anyhow::Result<BatchIterator> {

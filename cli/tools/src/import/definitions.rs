@@ -167,11 +167,7 @@ pub(super) async fn create_rest(
     catalog: &SourceCatalog,
     progress: &ImportProgress,
 ) -> anyhow::Result<()> {
-    let mut runner = StepRunner {
-        is_in_transaction: false,
-        done: progress.done.clone(),
-        ..StepRunner::in_transaction(target)
-    };
+    let mut runner = StepRunner::after(target, &progress.done);
     // The source may have got schemas and roles since an interrupted run.
     let early = catalog.steps.iter().filter(|step| step.stage == Stage::Schemas).cloned();
     let mut steps: Vec<Step> = early
@@ -185,6 +181,11 @@ pub(super) async fn create_rest(
         failures.extend(runner.run(due).await?.iter().filter_map(Step::omission));
         if last == Stage::Details {
             failures.extend(fill_views(&runner, &catalog.views, &progress.pieces).await?);
+            if failures.is_empty() && steps.iter().any(|step| step.stage == Stage::Compression) {
+                say!(
+                    "applications can use the target now; compression, jobs, settings of roles and default privileges follow"
+                );
+            }
         }
     }
     for remark in runner.remarks.iter().map(Remark::to_string) {

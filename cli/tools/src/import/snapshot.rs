@@ -1,5 +1,7 @@
 //! One snapshot of the source, shared by several connections.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, bail};
 use hypertide_sql::functions::quote_literal;
 use tokio_postgres::{Client, Row, types::ToSql};
@@ -17,6 +19,7 @@ pub(super) struct SourceSnapshot {
     pub(super) product: String,
     pub(super) taken_at: String,
     pub(super) has_timescale: bool,
+    pub(super) counters: WriteCounters,
     schemas: Vec<String>,
     excluded: Vec<u32>,
     id: String,
@@ -24,7 +27,10 @@ pub(super) struct SourceSnapshot {
     lock: String,
 }
 
-const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+
+/// The statistics of written rows, by the OID of the table.
+pub(super) type WriteCounters = BTreeMap<u32, String>;
 
 impl SourceSnapshot {
     pub(super) async fn take(client: Client, args: &Args) -> anyhow::Result<Self> {
@@ -48,12 +54,14 @@ impl SourceSnapshot {
             product,
             taken_at: String::new(),
             has_timescale: row.try_get(3)?,
+            counters: WriteCounters::new(),
             schemas: args.schema.clone(),
             excluded: Vec::new(),
             id: String::new(),
             lock: String::new(),
         };
         snapshot.choose_objects(args).await?;
+        snapshot.counters = read_counters(&snapshot.client).await?;
         snapshot.begin().await?;
         Ok(snapshot)
     }
@@ -82,26 +90,15 @@ impl SourceSnapshot {
         self.exclude_chunks().await
     }
 
-    /// Returns the name of a relation that only some versions have, or else the substitute.
-    pub(super) async fn find_relation(
-        &self,
-        name: &str,
-        substitute: &str,
-    ) -> anyhow::Result<String> {
-        let query = "SELECT coalesce(to_regclass($1::text)::text, $2::text)";
-        Ok(self
-            .client
-            .query_one(query, &[&name, &substitute])
-            .await
-            .map_err(in_words)?
-            .try_get(0)?)
-    }
-
     /// Chunks, and the tables with their compressed rows, can lie in the schemas of users.
     async fn exclude_chunks(&mut self) -> anyhow::Result<()> {
         if self.has_timescale {
-            let settings =
-                self.find_relation("_timescaledb_catalog.compression_settings", "(SELECT)").await?;
+            let settings = find_relation(
+                &self.client,
+                "_timescaledb_catalog.compression_settings",
+                "(SELECT)",
+            )
+            .await?;
             let query = format!(
                 "SELECT oid FROM relations JOIN timescaledb_information.chunks ON (nspname, relname) = (chunk_schema, chunk_name) \
                  UNION SELECT oid FROM relations JOIN {settings} AS settings ON name = to_jsonb(settings) ->> 'compress_relid'"
@@ -167,4 +164,24 @@ impl SourceSnapshot {
         parameters.extend(own);
         self.client.query(&format!("{SCOPE}{rest}"), &parameters).await.map_err(in_words)
     }
+}
+
+/// Returns the name of a relation that only some versions have, or else the substitute.
+pub(super) async fn find_relation(
+    client: &Client,
+    name: &str,
+    substitute: &str,
+) -> anyhow::Result<String> {
+    let query = "SELECT coalesce(to_regclass($1::text)::text, $2::text)";
+    Ok(client.query_one(query, &[&name, &substitute]).await.map_err(in_words)?.try_get(0)?)
+}
+
+/// Reads the counters, if the server keeps any. This must precede the snapshot: a write that they include and the snapshot
+/// lacks would never be noticed.
+pub(super) async fn read_counters(client: &Client) -> anyhow::Result<WriteCounters> {
+    let query = "SELECT relid, concat_ws(' ', n_tup_ins, n_tup_upd, n_tup_del, \
+                     (SELECT stats_reset FROM pg_stat_database WHERE datname = current_database())) \
+                 FROM pg_stat_user_tables WHERE current_setting('track_counts')::bool AND NOT pg_is_in_recovery()";
+    let rows = client.query(query, &[]).await.map_err(in_words)?;
+    rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
 }

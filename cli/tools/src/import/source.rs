@@ -1,6 +1,6 @@
 //! Read-only connections to the source, by the rules of libpq for URLs, variables and TLS.
 
-use std::{io::IsTerminal, path::Path, time::Duration};
+use std::{collections::BTreeSet, io::IsTerminal, path::Path, rc::Rc, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
 use hypertide_client::{
@@ -122,6 +122,43 @@ impl SourceDatabase {
             Some(Host::Unix(_)) | None => "connect to the source".to_owned(),
         })
     }
+}
+
+/// Connects to the data nodes of a multi-node TimescaleDB. With a missing or wrong one, changed rows would look unchanged.
+pub(super) async fn connect_data_nodes(
+    access_node: &Client,
+    urls: &[String],
+    password_file: Option<&Path>,
+) -> anyhow::Result<Vec<Rc<Client>>> {
+    if urls.is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = "SELECT (SELECT value FROM _timescaledb_catalog.metadata WHERE key = 'dist_uuid'), \
+                     (SELECT count(*) FROM timescaledb_information.data_nodes), \
+                     concat(pg_postmaster_start_time(), current_database()), pg_is_in_recovery()";
+    let describe = async |client: &Client| {
+        let row = client.query_one(query, &[]).await;
+        row.map_err(in_words).context("expected a node of a multi-node TimescaleDB")
+    };
+    let own = describe(access_node).await?;
+    let expected: i64 = own.try_get(1)?;
+    if usize::try_from(expected)? != urls.len() {
+        bail!("the source's number of data nodes is {expected}; name each of them once");
+    }
+    let mut seen = BTreeSet::<String>::from([own.try_get(2)?]);
+    let mut nodes = Vec::new();
+    for (number, url) in (1..).zip(urls) {
+        let client = SourceDatabase::new(url, password_file)?.log_in().await?;
+        let row = describe(&client).await?;
+        let is_member = row.try_get::<_, Option<&str>>(0)? == Some(own.try_get(0)?);
+        if !is_member || !seen.insert(row.try_get(2)?) || row.try_get(3)? {
+            bail!(
+                "URL {number} names a standby, the same node as another URL, or no data node of the source"
+            );
+        }
+        nodes.push(Rc::new(client));
+    }
+    Ok(nodes)
 }
 
 /// Adds the variables that may be meant for the target to the error of a connection.

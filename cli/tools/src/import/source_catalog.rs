@@ -1,5 +1,7 @@
 //! Reads the definitions of the source. The queries in `queries/` return them as statements for the target.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use hypertide_sql::functions::quote_literal;
 use tokio_postgres::Row;
@@ -7,7 +9,7 @@ use tokio_postgres::Row;
 use super::{
     Args,
     extension_names::ExtensionNames,
-    snapshot::SourceSnapshot,
+    snapshot::{SourceSnapshot, find_relation},
     source_table::{SourceColumn, SourceTable},
     source_view::SourceView,
     steps::{Remark, Stage, Step},
@@ -42,6 +44,16 @@ pub(super) struct SourceCatalog {
     /// All steps but those that create the tables, whose types depend on the target.
     pub(super) steps: Vec<Step>,
     pub(super) remarks: Vec<Remark>,
+    /// By label, for the steps that can run before the last rows.
+    pub(super) removals: BTreeMap<String, StepRemoval>,
+}
+
+/// The statement that undoes a step.
+#[derive(Debug)]
+pub(super) struct StepRemoval {
+    pub(super) sql: String,
+    /// True if CREATE OR REPLACE can change the object instead.
+    pub(super) is_replaceable: bool,
 }
 
 impl SourceCatalog {
@@ -77,6 +89,7 @@ impl SourceCatalog {
         catalog.add_steps(
             &source.query(include_str!("queries/definitions.sql"), &[&aggregates]).await?,
         )?;
+        catalog.add_steps(&source.query(include_str!("queries/row_security.sql"), &[]).await?)?;
         if !args.no_owner {
             let query = concat!(
                 include_str!("queries/rights_scope.sql"),
@@ -90,6 +103,8 @@ impl SourceCatalog {
         );
         catalog.add_remarks(&source.query(query, &[&aggregates, &!args.no_owner]).await?)?;
         catalog.add_remarks(&source.query(include_str!("queries/remarks.sql"), &[]).await?)?;
+        catalog.read_guards(source, &aggregates).await?;
+        catalog.read_removals(source).await?;
         catalog.read_sequences(source).await?;
         catalog.copy_views();
         catalog.unqualify(&ExtensionNames::read(source).await?);
@@ -113,6 +128,35 @@ impl SourceCatalog {
                 label: row.try_get(1)?,
                 reason: row.try_get(2)?,
             });
+        }
+        Ok(())
+    }
+
+    async fn read_guards(
+        &mut self,
+        source: &SourceSnapshot,
+        aggregates: &[u32],
+    ) -> anyhow::Result<()> {
+        let query = concat!(
+            include_str!("queries/rights_scope.sql"),
+            include_str!("queries/row_security_guards.sql")
+        );
+        let mut guards = BTreeMap::<String, Vec<String>>::new();
+        for row in source.query(query, &[&aggregates]).await? {
+            guards.insert(row.try_get(0)?, row.try_get(1)?);
+        }
+        for step in &mut self.steps {
+            step.guards.extend(guards.remove(&step.label).into_iter().flatten());
+        }
+        Ok(())
+    }
+
+    async fn read_removals(&mut self, source: &SourceSnapshot) -> anyhow::Result<()> {
+        for row in source.query(include_str!("queries/removals.sql"), &[]).await? {
+            self.removals.insert(
+                row.try_get(0)?,
+                StepRemoval { sql: row.try_get(1)?, is_replaceable: row.try_get(2)? },
+            );
         }
         Ok(())
     }
@@ -141,7 +185,7 @@ impl SourceCatalog {
     ) -> anyhow::Result<()> {
         let mut query = timescale_query!("queries/timescale_definitions.sql").to_owned();
         for (name, substitute) in NEWER_RELATIONS {
-            query = query.replace(name, &source.find_relation(name, substitute).await?);
+            query = query.replace(name, &find_relation(&source.client, name, substitute).await?);
         }
         let replicas = &args.replication_factor;
         self.add_steps(

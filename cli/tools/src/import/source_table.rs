@@ -1,5 +1,6 @@
 //! A table of the source: its definition for the target, and its division into pieces.
 
+use chrono::NaiveDateTime;
 use hypertide_sql::functions::quote_literal;
 use serde::Deserialize;
 
@@ -72,8 +73,8 @@ impl SourceTable {
         step
     }
 
-    /// Returns conditions of which each row meets exactly one, also after any change of the rows.
-    pub(super) fn divide(&self, piece_bytes: u64) -> Vec<String> {
+    /// Returns ranges of which exactly one has each row, also after any change of the rows.
+    pub(super) fn divide(&self, piece_bytes: u64) -> Vec<KeyRange> {
         let wanted = self.bytes.div_ceil(piece_bytes).max(1);
         let (column, mut bounds): (&str, Vec<String>) = match &self.key {
             Some(key) if self.is_hypertable => (key, self.bounds.clone()),
@@ -87,16 +88,63 @@ impl SourceTable {
             }
         };
         bounds.dedup();
-        let compare = |operator, bound: &String| {
-            Some(format!("{column} {operator} {}", quote_literal(bound)))
+        let starts = [None].into_iter().chain(bounds.iter().cloned().map(Some));
+        let ends = bounds.iter().cloned().map(Some).chain([None]);
+        starts
+            .zip(ends)
+            .map(|(start, end)| KeyRange { column: Some(column.to_owned()), start, end })
+            .collect()
+    }
+}
+
+/// Values of a column from `start` up to, but without `end`, as the servers print them.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct KeyRange {
+    pub(super) column: Option<String>,
+    pub(super) start: Option<String>,
+    pub(super) end: Option<String>,
+}
+
+impl KeyRange {
+    pub(super) fn to_condition(&self) -> String {
+        let compare = |operator, bound: &Option<String>| {
+            Some(format!("{} {operator} {}", self.column.as_ref()?, quote_literal(bound.as_ref()?)))
         };
-        let starts = [None].into_iter().chain(bounds.iter().map(|bound| compare(">=", bound)));
-        let ends = bounds.iter().map(|bound| compare("<", bound)).chain([None]);
-        let ranges = starts.zip(ends).map(|range| match range {
+        match (compare(">=", &self.start), compare("<", &self.end)) {
             (Some(start), Some(end)) => format!("{start} AND {end}"),
             (start, end) => start.or(end).unwrap_or_else(|| ALL_ROWS.to_owned()),
-        });
-        ranges.collect()
+        }
+    }
+
+    pub(super) fn to_span(&self) -> KeySpan {
+        let position = |bound: &Option<String>| {
+            let text = bound.as_deref()?.trim_end_matches("+00");
+            let time =
+                |text: &str| NaiveDateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f").ok();
+            let time = time(text).or_else(|| time(&format!("{text} 00:00:00")));
+            time.map(|time| time.and_utc().timestamp_micros()).or_else(|| text.parse().ok())
+        };
+        // The last chunk includes its end.
+        KeySpan {
+            start: position(&self.start),
+            end: position(&self.end).filter(|end| *end < i64::MAX),
+        }
+    }
+}
+
+/// A range as integers or microseconds. Any other bound, such as a page or `infinity`, leaves it open at that side.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct KeySpan {
+    pub(super) start: Option<i64>,
+    end: Option<i64>,
+}
+
+impl KeySpan {
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        [self.start.zip(other.end), other.start.zip(self.end)]
+            .into_iter()
+            .flatten()
+            .all(|(start, end)| start < end)
     }
 }
 

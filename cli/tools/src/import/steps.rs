@@ -43,6 +43,8 @@ pub(super) struct Step {
     pub(super) label: String,
     /// Label of the object that it belongs to.
     pub(super) needs: Option<String>,
+    /// Labels of the steps that are not done yet, and without which this one would open more rows than the source does.
+    pub(super) guards: Vec<String>,
     pub(super) sql: String,
     /// Statements to try last, in this order, and what they change.
     pub(super) fallbacks: Vec<(String, &'static str)>,
@@ -52,12 +54,15 @@ pub(super) struct Step {
 
 impl Step {
     pub(super) fn new(stage: Stage, label: String, needs: Option<String>, sql: String) -> Self {
-        Self { stage, label, needs, sql, fallbacks: Vec::new(), error: None }
+        Self { stage, label, needs, guards: Vec::new(), sql, fallbacks: Vec::new(), error: None }
     }
 
-    /// Returns the remark for a step that has failed by itself.
+    /// Returns the remark for a step that has failed by itself, or that a guard holds back.
     pub(super) fn omission(&self) -> Option<Remark> {
-        let reason = server_message(self.error.as_ref()?);
+        let reason = match &self.error {
+            Some(error) => server_message(error),
+            None => format!("it could open too many rows without the {}", self.guards.first()?),
+        };
         Some(Remark { is_left_out: true, label: self.label.clone(), reason })
     }
 }
@@ -114,6 +119,11 @@ impl<'a> StepRunner<'a> {
         }
     }
 
+    /// Returns a runner that commits each step, and skips those that are done.
+    pub(super) fn after(client: &'a Client, done: &BTreeSet<String>) -> Self {
+        Self { is_in_transaction: false, done: done.clone(), ..Self::in_transaction(client) }
+    }
+
     /// Runs the steps again and again while one succeeds, and returns the others.
     pub(super) async fn run(&mut self, mut steps: Vec<Step>) -> anyhow::Result<Vec<Step>> {
         let mut falls_back = false;
@@ -138,7 +148,10 @@ impl<'a> StepRunner<'a> {
         if self.done.contains(&step.label) {
             return Ok(true);
         }
-        if step.needs.as_ref().is_some_and(|label| !self.done.contains(label)) {
+        step.guards.retain(|label| !self.done.contains(label));
+        if !step.guards.is_empty()
+            || step.needs.as_ref().is_some_and(|label| !self.done.contains(label))
+        {
             return Ok(false);
         }
         self.progress.set_message(hypertide_client::output::escape_to_one_line(&step.label));

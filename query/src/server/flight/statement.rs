@@ -43,6 +43,9 @@ const WRITE_ID_HEADER: &str = "x-write-id";
 /// Header with the identifier of an exported snapshot to read.
 const SNAPSHOT_HEADER: &str = "x-snapshot";
 
+/// Header with the setting `row_security`, for the tools. Unlike a session option, it does no harm to older servers.
+const ROW_SECURITY_HEADER: &str = "x-row-security";
+
 /// Size to which results are split: half of what gRPC clients accept by default.
 const MESSAGE_BYTES: usize = 2 << 20;
 
@@ -62,6 +65,12 @@ pub(super) async fn session(
     if headers.contains_key(SNAPSHOT_HEADER) && !session.is_named() {
         // The default of one database must not stop the backup of all. An option of the call still applies.
         session.settings_mut().set("statement_timeout", "0", SettingScope::Session)?;
+        // A backup must fail rather than leave rows out, also that of a program which knows no policies.
+        session.settings_mut().set("row_security", "off", SettingScope::Session)?;
+    }
+    if let Some(value) = headers.get(ROW_SECURITY_HEADER) {
+        let value = String::from_utf8_lossy(value.as_bytes());
+        session.settings_mut().set("row_security", &value, SettingScope::Session)?;
     }
     sessions.apply_options(&mut session, headers)?;
     if let Some(id) = headers.get(WRITE_ID_HEADER) {

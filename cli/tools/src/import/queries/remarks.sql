@@ -5,8 +5,6 @@ SELECT true, label, 'aggregates cannot be created' FROM routines WHERE prokind =
 UNION ALL
 SELECT true, label, 'its rows are on another server' FROM relations WHERE relkind = 'f'
 UNION ALL
-SELECT true, 'row security of ' || name, 'it is not supported, so the grants on this table are left out, too' FROM tables WHERE relrowsecurity
-UNION ALL
 SELECT true, 'privileges on column ' || name, 'grant a view instead' FROM columns WHERE attacl IS NOT NULL
 UNION ALL
 SELECT true, 'large objects', 'they are not supported' WHERE EXISTS (TABLE pg_largeobject_metadata)
@@ -25,7 +23,7 @@ FROM (
     UNION ALL SELECT tableoid, oid FROM pg_publication
 ) AS o WHERE (tableoid, oid) NOT IN (TABLE generated)
 UNION ALL
-SELECT false, label, 'its partitions become one table, without their own keys, triggers and grants' FROM tables WHERE relkind = 'p'
+SELECT false, label, 'its partitions become one table, without their own keys, triggers, policies and grants' FROM tables WHERE relkind = 'p'
 UNION ALL
 SELECT false, label, format('it keeps its rows, but no longer inherits from %s', inhparent::regclass) FROM tables JOIN pg_inherits ON inhrelid = oid
 UNION ALL

@@ -1,5 +1,5 @@
 -- Steps for roles, owners and grants. The role that imports stands in for the source's superusers, and no new role gets a
--- password or a special attribute. $4 is the name of the target's database.
+-- password or a special attribute but BYPASSRLS. $4 is the name of the target's database.
 , database_changes (label, change, grantee, privilege, is_held) AS (
     SELECT format('revocation of %s on the database from PUBLIC', privilege), format('REVOKE %s ON DATABASE %I FROM PUBLIC', privilege, $4::text),
         'public'::name, privilege, false
@@ -16,7 +16,9 @@
     -- These properties apply to all databases. A role that the target already has fails this step, and so keeps its own.
     SELECT 'schemas', properties, NULL, concat_ws(' ', 'CREATE ROLE', name, CASE WHEN rolcanlogin THEN 'LOGIN' END, CASE WHEN NOT rolinherit THEN 'NOINHERIT' END,
         'CONNECTION LIMIT ' || rolconnlimit, 'VALID UNTIL ' || quote_literal(rolvaliduntil))
-    FROM roles WHERE rolconnlimit >= 0 OR rolvaliduntil IS NOT NULL OR rolconfig IS NOT NULL OR oid IN (SELECT member FROM memberships WHERE is_predefined)
+    FROM roles WHERE rolbypassrls OR rolconnlimit >= 0 OR rolvaliduntil IS NOT NULL OR rolconfig IS NOT NULL OR oid IN (SELECT member FROM memberships WHERE is_predefined)
+    UNION
+    SELECT 'details', 'attribute BYPASSRLS of ' || label, properties, format('ALTER ROLE %s BYPASSRLS', name) FROM roles WHERE rolbypassrls
     UNION
     SELECT 'details', label, CASE WHEN is_predefined THEN properties ELSE 'role ' || parent END,
         format('GRANT %s TO %s %s', parent, name, CASE WHEN is_admin THEN 'WITH ADMIN OPTION' END)

@@ -1,8 +1,10 @@
 -- Like remarks.sql, for the properties of roles and of the database. $4 is true if the import carries roles and grants over.
 , remarks (is_left_out, label, reason) AS (
     SELECT true, format('attribute %s of %s', attribute, label), 'set it with ALTER ROLE'
-    FROM roles, LATERAL (VALUES ('CREATEDB', rolcreatedb), ('CREATEROLE', rolcreaterole), ('REPLICATION', rolreplication), ('BYPASSRLS', rolbypassrls)) AS a (attribute, is_set)
+    FROM roles, LATERAL (VALUES ('CREATEDB', rolcreatedb), ('CREATEROLE', rolcreaterole), ('REPLICATION', rolreplication)) AS a (attribute, is_set)
     WHERE is_set
+    UNION ALL
+    SELECT false, 'attribute BYPASSRLS of ' || label, 'only a new role gets it, for all databases of the target' FROM roles WHERE rolbypassrls
     UNION ALL
     SELECT true, format('superuser %I', rolname), 'the role that imports stands in for it' FROM pg_roles WHERE rolsuper AND oid <> 10 AND rolname <> current_user
     UNION ALL

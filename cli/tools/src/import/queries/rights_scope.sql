@@ -8,9 +8,7 @@
             -- The sequence of a column follows its table.
             WHEN NOT EXISTS (SELECT FROM pg_depend WHERE relkind = 'S' AND (classid, objid) = ('pg_class'::regclass, r.oid) AND deptype IN ('a', 'i'))
             THEN label END,
-        CASE relkind WHEN 'S' THEN label ELSE 'table ' || name END, relowner,
-        -- Without its policies, these grants would show all rows.
-        CASE WHEN NOT relrowsecurity THEN relacl END
+        CASE relkind WHEN 'S' THEN label ELSE 'table ' || name END, relowner, relacl
     FROM relations r
     UNION ALL
     SELECT label, label, label, typowner, NULL FROM types
@@ -29,7 +27,7 @@
     SELECT a.* FROM database, aclexplode(datacl) a
 ), used (oid) AS (
     (SELECT owner FROM objects UNION SELECT grantee FROM grants UNION SELECT unnest(ARRAY[defaclrole, grantee]) FROM default_grants
-        UNION SELECT grantee FROM database_grants
+        UNION SELECT grantee FROM database_grants UNION SELECT unnest(polroles) FROM policies
         UNION SELECT oid FROM pg_roles WHERE rolname ~ '^pg_'
             OR rolcanlogin AND $1 = '{}' AND has_database_privilege(oid, current_database(), 'CONNECT'))
     UNION SELECT member FROM pg_auth_members JOIN used ON roleid = used.oid

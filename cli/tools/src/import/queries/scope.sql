@@ -17,6 +17,8 @@ WITH RECURSIVE generated AS (
         AND NOT EXISTS (SELECT FROM pg_depend WHERE relkind = 'S' AND classid = c.tableoid AND objid = c.oid AND refobjid = ANY ($2))
 ), tables AS (
     SELECT * FROM relations WHERE kind = 'table'
+), policies AS (
+    SELECT p.*, t.name, t.label AS table_label, format('policy %I on %s', polname, t.name) AS label FROM tables t JOIN pg_policy p ON polrelid = t.oid
 ), columns AS (
     SELECT a.attrelid, attnum, attname, atttypid, atttypmod, attnotnull, attidentity, attgenerated, attcollation, attacl,
         r.name AS relation, r.label AS relation_label, r.kind, format('%s.%I', r.name, attname) AS name,

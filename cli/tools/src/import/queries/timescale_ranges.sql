@@ -1,7 +1,9 @@
 -- The times at which to cut each hypertable and continuous aggregate: the starts of its chunks, and more within those of over $3 bytes.
+-- A chunk on a data node shows no size. The present one is cut all the same, so that a further run copies only its end.
 , slices AS (
     SELECT hypertable_schema, hypertable_name, range_start, range_end, range_start_integer, range_end_integer,
-        least(64, 1 + sum(pg_relation_size(chunk))::int8 / $3) AS parts
+        CASE WHEN sum(pg_relation_size(chunk)) = 0 AND now() BETWEEN range_start AND range_end THEN 32
+            ELSE least(64, 1 + sum(pg_relation_size(chunk))::int8 / $3) END AS parts
     FROM timescaledb_information.chunks, to_regclass(format('%I.%I', chunk_schema, chunk_name)) AS chunk GROUP BY 1, 2, 3, 4, 5, 6
 )
 SELECT oid, quote_ident(column_name), coalesce(replicas > 0, false),
