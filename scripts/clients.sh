@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs real drivers, frameworks and tools, and gives each its everyday job on a fresh server. The jobs are the files
+# Installs real drivers, frameworks, tools and applications, and gives each its everyday job on a fresh server. The jobs are the files
 # cli/tests/clients/*/TOOL_job.*; docs/guide/clients.md describes them.
 #
 # Needs Debian 12 with Python 3.11 and Node.js 20. Packages of PyPI and npm go into the target directory; missing packages of
@@ -9,7 +9,9 @@ cd "$(dirname "$0")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 installed=$target/clients
 jobs=$PWD/cli/tests/clients
-JOB_SECONDS_MAX=600
+JOB_SECONDS_MAX=1800
+# Errors in the logs of applications. Zabbix numbers those of its database from Z3001.
+LOGGED_ERROR='\b(ERROR|CRITICAL|FATAL|Traceback|Z300[0-9]|query failed|PHP Fatal)\b|^ *[0-9]+:[0-9:.]+ .*\b([Cc]annot|[Ff]ailed|[Ee]rror)\b'
 
 list_tools() {
     basename -a "$jobs"/*/*_job.* | sed 's/_job\..*//'
@@ -21,6 +23,7 @@ usage: scripts/clients.sh [--postgresql] [TOOL...]
 
   --postgresql  runs the jobs against PostgreSQL, which proves the jobs themselves
 
+An application runs on both servers, and the result has the times of both.
 HYPERTIDE_BIN names a binary to use instead of building one. Without TOOL, all of these run:
 
 $(list_tools | fmt -w 120)
@@ -49,6 +52,18 @@ install_python() {
     "$uv" pip install --quiet --python "$environment" "${@:2}"
 }
 
+# Unpacks Zabbix, whose installation would start services. Debian's frontend has a fixed path for its configuration.
+install_zabbix() (
+    install_debian php-{cli,bcmath,gd,mbstring,pgsql,xml} libcurl3-gnutls libevent-2.1-7 libodbc2 libopenipmi0 libsnmp40 libssh2-1
+    mkdir -p "$installed/zabbix"
+    cd "$installed/zabbix"
+    [ ! -e bin ] || return 0
+    apt-get download -qq zabbix-server-pgsql zabbix-frontend-php
+    for package in *.deb; do dpkg --extract "$package" .; done
+    sed -i "s/CConfigFile::CONFIG_FILE_PATH/getenv('ZABBIX_CONFIG')/" usr/share/zabbix/include/classes/core/ZBase.php
+    ln -s usr/sbin bin
+)
+
 install_tool() {
     install_debian postgresql-15
     install_python python 'psycopg[binary]==3.3.11'
@@ -61,6 +76,7 @@ install_tool() {
     django_timescaledb) install_python python django==5.2.20 django-timescaledb==0.2.13 ;;
     jdbc) install_debian openjdk-17-jdk-headless libpostgresql-jdbc-java ;;
     knex | node_pg) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 knex@3.3.0 ;;
+    mlflow) install_python mlflow mlflow==3.19.0 psycopg2-binary==2.9.13 'psycopg[binary]==3.3.11' ;;
     pandas | polars) install_python python pandas==3.1.2 polars==2.2.0 connectorx==0.4.6 pyarrow==27.0.0 sqlalchemy==2.1.10 ;;
     pgadmin)
         install_debian chromium
@@ -69,12 +85,15 @@ install_tool() {
     pgbouncer) install_debian pgbouncer ;;
     pgcli) install_python python pgcli==4.7.1 ;;
     postgres_exporter) install_debian prometheus-postgres-exporter ;;
+    procrastinate) install_python python procrastinate==3.10.0 ;;
     psqlodbc)
         install_debian odbc-postgresql unixodbc
         install_python python pyodbc==5.5.0
         ;;
     psycopg2) install_python python psycopg2-binary==2.9.13 ;;
     sequelize) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 sequelize@6.37.8 ;;
+    typeorm) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 typeorm@0.3.31 ;;
+    zabbix) install_zabbix ;;
     esac
 }
 
@@ -89,7 +108,7 @@ start_postgresql() {
     mkdir "$scratch/$1"
     [ $EUID != 0 ] || chown postgres "$scratch/$1"
     unprivileged initdb --no-sync --auth trust --username hypertide --locale C.UTF-8 "$scratch/$1" >/dev/null
-    unprivileged pg_ctl start --silent -D "$scratch/$1" -l "$scratch/$1/log" -o "-p $port -h 127.0.0.1 -F -k '' -c timezone=UTC"
+    unprivileged pg_ctl start --silent -D "$scratch/$1" -l "$scratch/$1/log" -o "-p $port -h 127.0.0.1 -k '' -c timezone=UTC"
     createdb -h 127.0.0.1 -p "$port" -U hypertide hypertide
 }
 
@@ -118,6 +137,18 @@ stop_servers() {
     rm -rf "$scratch"
 }
 
+is_application() {
+    compgen -G "$jobs/applications/$1_job.*" >/dev/null
+}
+
+# Prints the processor seconds of the server, with its running and ended children.
+server_seconds() {
+    local pid=${hypertide_pid:-$(head -n 1 "$scratch/server/postmaster.pid")}
+    # Processes end while they are listed.
+    { cat /proc/[0-9]*/stat 2>/dev/null || true; } | awk -v pid="$pid" -v hertz="$(getconf CLK_TCK)" \
+        '$1 == pid || $4 == pid { ticks += $14 + $15 + $16 + $17 } END { printf "%.1f", ticks / hertz }'
+}
+
 # Runs the job of a tool in an empty directory, with servers of its own.
 run_job() (
     set -e
@@ -133,7 +164,11 @@ run_job() (
     fi
     if [ "$SERVER_KIND" = postgresql ]; then start_postgresql server; else start_hypertide "$installed/logs/$1.server.log"; fi
     export PGHOST=127.0.0.1 PGPORT=$port PGUSER=hypertide PGDATABASE=hypertide
-    export DATABASE_URL=postgresql://hypertide@127.0.0.1:$port/hypertide
+    if is_application "$1"; then
+        psql -q -v ON_ERROR_STOP=1 -c "CREATE USER $1" -c "CREATE DATABASE $1 OWNER $1"
+        PGUSER=$1 PGDATABASE=$1
+    fi
+    export DATABASE_URL=postgresql://$PGUSER@127.0.0.1:$port/$PGDATABASE
     case $job in
     *.java) program=(java -cp /usr/share/java/postgresql.jar) ;;
     *.js) program=(node) ;;
@@ -141,8 +176,26 @@ run_job() (
     *.sh) program=(bash) ;;
     *.sql) program=(python -u "$jobs/statements/compare_answers.py") ;;
     esac
+    SECONDS=0
     PATH=$installed/$1/bin:$installed/python/bin:$PATH timeout --verbose $JOB_SECONDS_MAX "${program[@]}" "$job" </dev/null
+    echo "$SECONDS s, $(server_seconds) s of the server's processor time"
 )
+
+# Runs the job of a tool with its output in the given file, and prints the result.
+report_job() {
+    local status result=ok
+    # In a condition, the function would go on after its errors.
+    set +e
+    run_job "$1" >"$2" 2>&1
+    status=$?
+    set -e
+    if is_application "$1"; then
+        result="ok on $SERVER_KIND: $(tail -n 1 "$2")"
+        ! grep -qE "$LOGGED_ERROR" "$2" || status=1
+    fi
+    [ $status = 0 ] || result="FAILED, see $2" failures=$((failures + 1))
+    printf '%-18s %-40.40s %s\n' "$1" "$(head -n 1 "$2")" "$result"
+}
 
 export SERVER_KIND=hypertide
 case ${1:-} in
@@ -164,20 +217,16 @@ fi
 unset "${!PG@}" HYPERTIDE_DIR HYPERTIDE_PG HYPERTIDE_FLIGHT HYPERTIDE_ACCESS HYPERTIDE_CERTS HYPERTIDE_ROLE
 export PATH=/usr/lib/postgresql/15/bin:$PATH:/usr/sbin NODE_PATH=$installed/node/node_modules
 export PYTHONPATH=$jobs PYTHONPYCACHEPREFIX=$installed/bytecode PSQLRC=/dev/null TZ=UTC
+export DO_NOT_TRACK=true MLFLOW_DISABLE_TELEMETRY=true
 mkdir -p "$installed/logs"
 
 failures=0
 for tool in "${tools[@]}"; do
     [[ $SERVER_KIND = hypertide || ! $tool =~ ^(django_timescaledb|flight_sql)$ ]] || continue
     install_tool "$tool" >&2
-    log=$installed/logs/$tool.log
-    # In a condition, the function would go on after its errors.
-    set +e
-    run_job "$tool" >"$log" 2>&1
-    status=$?
-    set -e
-    result=ok
-    [ $status = 0 ] || result="FAILED, see $log" failures=$((failures + 1))
-    printf '%-18s %-40.40s %s\n' "$tool" "$(head -n 1 "$log")" "$result"
+    report_job "$tool" "$installed/logs/$tool.log"
+    if [ "$SERVER_KIND" = hypertide ] && is_application "$tool"; then
+        SERVER_KIND=postgresql report_job "$tool" "$installed/logs/$tool.postgresql.log"
+    fi
 done
 [ $failures = 0 ]

@@ -3,7 +3,8 @@
 import os
 import socket
 import subprocess
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,6 +17,7 @@ DATABASE_URL = os.environ["DATABASE_URL"]
 SQLALCHEMY_URL = DATABASE_URL.replace("postgresql:", "postgresql+psycopg:")
 IS_HYPERTIDE = os.environ["SERVER_KIND"] == "hypertide"
 START = datetime(2024, 1, 1, tzinfo=UTC)
+WAIT_SECONDS_MAX = 240
 
 
 def expect(actual: object, expected: object) -> None:
@@ -24,7 +26,7 @@ def expect(actual: object, expected: object) -> None:
 
 
 @contextmanager
-def expect_error(kind: type[Exception]) -> Iterator[list[Any]]:
+def expect_error(kind: type[BaseException]) -> Iterator[list[Any]]:
     """Yields a list that holds the error after the block."""
     caught: list[Any] = []
     try:
@@ -54,6 +56,14 @@ def create_readings() -> None:
     make_hypertable("readings")
     sql(f"""INSERT INTO readings
         SELECT timestamptz '{START}' + n * interval '1 minute', 'd' || n % 3, n FROM generate_series(0, 299) n""")
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError
+        time.sleep(0.5)
 
 
 def free_port() -> int:
