@@ -31,6 +31,39 @@ pub struct RoutineDefinition {
     pub has_standard_body: bool,
     /// The properties that ALTER changes.
     pub attributes: RoutineAttributes,
+    /// The parts of an aggregate, which has no body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aggregate: Option<Box<AggregateDefinition>>,
+}
+
+/// The options of CREATE AGGREGATE.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AggregateDefinition {
+    /// SFUNC, which computes the next state from a state and a row.
+    pub transition: SupportFunction,
+    /// STYPE.
+    pub state: RoutineType,
+    /// SSPACE, or 0.
+    pub state_bytes: i32,
+    /// INITCOND.
+    pub initial_state: Option<String>,
+    /// FINALFUNC.
+    pub finalizer: Option<SupportFunction>,
+    /// True if FINALFUNC also takes a NULL for each argument.
+    pub has_final_extra: bool,
+    /// COMBINEFUNC. Only dumps need it, since a group has one state.
+    pub combiner: Option<SupportFunction>,
+}
+
+/// A function that an aggregate calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum SupportFunction {
+    /// The built-in function with this OID.
+    BuiltIn(u32),
+    /// A user's function.
+    Routine(TableId),
 }
 
 /// Kind of a routine.
@@ -41,6 +74,8 @@ pub enum RoutineKind {
     Function,
     /// CALL runs it.
     Procedure,
+    /// It computes a value from the rows of a group.
+    Aggregate,
 }
 
 /// Language of a body.
@@ -157,19 +192,36 @@ impl RoutineDefinition {
         self.inputs().map(|parameter| parameter.declared)
     }
 
-    /// Returns the types of all parameters and of the result.
+    /// Returns the types of all parameters, of the result, and of an aggregate's state.
     pub fn used_types(&self) -> impl Iterator<Item = RoutineType> {
-        self.parameters.iter().map(|parameter| parameter.declared).chain([self.result])
+        self.parameters
+            .iter()
+            .map(|parameter| parameter.declared)
+            .chain([self.result])
+            .chain(self.aggregate.as_ref().map(|own| own.state))
+    }
+
+    /// Returns the functions of users that an aggregate consists of.
+    pub fn support_routines(&self) -> impl Iterator<Item = TableId> {
+        let all = self
+            .aggregate
+            .iter()
+            .flat_map(|own| [Some(own.transition), own.finalizer, own.combiner]);
+        all.filter_map(|function| match function? {
+            SupportFunction::Routine(id) => Some(id),
+            SupportFunction::BuiltIn(_) => None,
+        })
     }
 }
 
 impl RoutineKind {
-    /// Returns `function` or `procedure`.
+    /// Returns `function`, `procedure` or `aggregate`.
     #[must_use]
     pub const fn noun(self) -> &'static str {
         match self {
             Self::Function => "function",
             Self::Procedure => "procedure",
+            Self::Aggregate => "aggregate",
         }
     }
 }

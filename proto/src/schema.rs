@@ -20,6 +20,9 @@
 //! | uuid, inet, cidr | Utf8 | the same | in canonical form |
 //! | uddsketch and other summaries | Utf8 | the same | Base64 |
 //! | enums | Utf8 | the same | the sort key of the label; see [`EnumLabel`] |
+//! | composite types | Utf8 | the same | the type and the text of each attribute |
+//! | bit strings | Utf8 | the same | a digit for each bit |
+//! | ranges | Utf8 | the same | in canonical form, with times in UTC |
 //! | bytea | Binary | the same | |
 //! | oid | UInt32 | Int64 | |
 //! | T[] | List(T) | Binary | one dimension |

@@ -80,8 +80,8 @@ pub use objects::{
     DatabaseOption, Domain, DomainChange, DomainCheck, INDEXES_MAX, IndexChange, IndexDefinition,
     IndexElement, IndexValue, InstalledExtension, ObjectChange, RecordedSchema, ReplicaIdentity,
     Routine, RoutineAlteration, RoutineChange, StorageHints, StorageParameters, StoredText,
-    TEMP_SCHEMA, TempSchemaId, TextPlace, TextReplacement, TypeAlteration, TypeChange, TypeKind,
-    UserType, choose_name,
+    TEMP_SCHEMA, TempSchemaId, TextPlace, TextReplacement, TypeAlteration, TypeAttribute,
+    TypeChange, TypeKind, UserType, choose_name,
 };
 pub use reject::Reject;
 pub use relations::{

@@ -30,7 +30,7 @@ pub use self::{
     storage_hints::{ColumnHints, ReplicaIdentity, StorageHints, StorageParameters},
     stored_text::{StoredText, TextPlace, TextReplacement},
     temp_schema::{TEMP_SCHEMA, TempSchemaId},
-    user_type::{TypeAlteration, TypeChange, TypeKind, UserType},
+    user_type::{TypeAlteration, TypeAttribute, TypeChange, TypeKind, UserType},
 };
 use super::{AclObject, Catalog, Job, Outcome, Reject, apply::Step};
 

@@ -36,12 +36,17 @@ const TIMESTAMP: u32 = 1114;
 const TIMESTAMPTZ: u32 = 1184;
 const INTERVAL: u32 = 1186;
 const TIMETZ: u32 = 1266;
+const BIT: u32 = 1560;
+const VARBIT: u32 = 1562;
 const NUMERIC: u32 = 1700;
 const UUID: u32 = 2950;
 const JSONB: u32 = 3802;
+/// The least and the greatest OID of a range type.
+const INT4RANGE: u32 = 3904;
+const INT8RANGE: u32 = 3926;
 
 /// OID, OID of the type of arrays with such elements, and name in SQL.
-const TYPES: [(u32, u32, &str); 32] = [
+const TYPES: [(u32, u32, &str); 40] = [
     (BOOL, 1000, "boolean"),
     (BYTEA, 1001, "bytea"),
     (CHAR, 1002, "\"char\""),
@@ -67,6 +72,14 @@ const TYPES: [(u32, u32, &str); 32] = [
     (NUMERIC, 1231, "numeric"),
     (UUID, 2951, "uuid"),
     (JSONB, 3807, "jsonb"),
+    (BIT, 1561, "bit"),
+    (VARBIT, 1563, "bit varying"),
+    (INT4RANGE, 3905, "int4range"),
+    (3906, 3907, "numrange"),
+    (3908, 3909, "tsrange"),
+    (3910, 3911, "tstzrange"),
+    (3912, 3913, "daterange"),
+    (INT8RANGE, 3927, "int8range"),
     SummaryType::Percentiles.entry(),
     SummaryType::OneVariable.entry(),
     SummaryType::TwoVariables.entry(),
@@ -77,6 +90,8 @@ const TYPES: [(u32, u32, &str); 32] = [
 ];
 /// Name of `character` without a length. The word `character` alone declares `character(1)`.
 const BLANK_PADDED: &str = "bpchar";
+/// Like [`BLANK_PADDED`], for `bit`.
+const UNSIZED_BIT: &str = "\"bit\"";
 
 /// Start of the name of an enum type, before its OID. Only the catalog knows its name in SQL.
 const ENUM: &str = "enum#";
@@ -114,6 +129,7 @@ impl CatalogType {
             BPCHAR | VARCHAR => made.modifier > MODIFIER_HEADER,
             TIME | TIMETZ | TIMESTAMP | TIMESTAMPTZ => made.modifier <= TIME_PRECISION_MAX,
             NUMERIC => made.modifier >= MODIFIER_HEADER,
+            BIT | VARBIT => made.modifier > 0,
             INTERVAL => parse_fields(&interval_fields(made.modifier)) == Some(made.modifier),
             _ => false,
         };
@@ -217,6 +233,9 @@ impl ColumnType {
         let (element, ..) = catalog_type.element().expect("only known types are created");
         match SummaryType::of_oid(element) {
             Some(_) => ClusterVersion::TIMESCALE_API,
+            None if matches!(element, BIT | VARBIT | INT4RANGE..=INT8RANGE) => {
+                ClusterVersion::APPLICATIONS
+            }
             None if self.enum_oid().is_some() => ClusterVersion::DATABASES,
             None if element == INTERVAL && catalog_type.modifier >= 0 => ClusterVersion::ROUTINES,
             None => ClusterVersion::UNVERSIONED,
@@ -242,6 +261,7 @@ impl fmt::Display for CatalogType {
         match name.split_once(" with") {
             Some((name, zone)) => write!(f, "{name}{modifier} with{zone}")?,
             None if element == BPCHAR && modifier.is_empty() => f.write_str(BLANK_PADDED)?,
+            None if element == BIT && modifier.is_empty() => f.write_str(UNSIZED_BIT)?,
             None => write!(f, "{name}{modifier}")?,
         }
         f.write_str(if is_array { "[]" } else { "" })
@@ -341,6 +361,7 @@ fn parse(text: &str) -> Option<CatalogType> {
         }
         None if name == BLANK_PADDED => ("character".to_owned(), None),
         None if name == "character" => return None,
+        None if name == UNSIZED_BIT => ("bit".to_owned(), None),
         None => (name.to_owned(), None),
     };
     let (oid, array, _) = TYPES.iter().find(|(_, _, known)| *known == name)?;

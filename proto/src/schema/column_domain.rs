@@ -42,6 +42,10 @@ impl Column {
     /// Returns the first cluster version that has the type of the column.
     #[must_use]
     pub fn since(&self) -> ClusterVersion {
-        if self.domain.is_some() { ClusterVersion::ROUTINES } else { self.column_type.since() }
+        if self.domain.is_some() {
+            self.column_type.since().max(ClusterVersion::ROUTINES)
+        } else {
+            self.column_type.since()
+        }
     }
 }

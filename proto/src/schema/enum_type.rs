@@ -10,6 +10,8 @@ use crate::ids::TableId;
 pub const LABELS_MAX: usize = 10_000;
 /// OIDs of enum types, each followed by that of its arrays. Drivers take them for signed integers.
 const OIDS: Range<u32> = 2_010_000_000..2_100_000_000;
+/// Like [`OIDS`], for composite types.
+const COMPOSITE_OIDS: Range<u32> = 1_890_000_000..1_980_000_000;
 /// Sort key of the first label of a type. All labels that can be added at either end get numbers with as many digits.
 const FIRST_KEY: &str = "50000";
 
@@ -22,6 +24,8 @@ pub struct EnumOid {
     pub id: TableId,
     /// True for the array type.
     pub is_array: bool,
+    /// True for a composite type. Like those of an enum, its values have one form for plans and another for clients.
+    pub is_composite: bool,
 }
 
 /// A value of an enum type.
@@ -41,15 +45,18 @@ impl EnumOid {
     /// Takes an OID apart; `None` for that of another type.
     #[must_use]
     pub fn of_oid(oid: u32) -> Option<Self> {
-        let number = OIDS.contains(&oid).then(|| oid - OIDS.start)?;
-        Some(Self { id: TableId((number / 2).into()), is_array: number % 2 == 1 })
+        let is_composite = COMPOSITE_OIDS.contains(&oid);
+        let oids = if is_composite { COMPOSITE_OIDS } else { OIDS };
+        let number = oids.contains(&oid).then(|| oid - oids.start)?;
+        Some(Self { id: TableId((number / 2).into()), is_array: number % 2 == 1, is_composite })
     }
 
     /// Returns the OID; `None` if the id is too large to have one.
     #[must_use]
     pub fn to_oid(self) -> Option<u32> {
-        let oid = u128::from(OIDS.start) + 2 * u128::from(self.id.0) + u128::from(self.is_array);
-        u32::try_from(oid).ok().filter(|oid| OIDS.contains(oid))
+        let oids = if self.is_composite { COMPOSITE_OIDS } else { OIDS };
+        let oid = u128::from(oids.start) + 2 * u128::from(self.id.0) + u128::from(self.is_array);
+        u32::try_from(oid).ok().filter(|oid| oids.contains(oid))
     }
 }
 

@@ -7,11 +7,12 @@ use hypertide_meta::{
     catalog::{Catalog, DEFAULT_SCHEMA, Relation, Table, ViewColumn},
 };
 use hypertide_proto::schema::{Column, Generated};
-use hypertide_sql::pg_types::{
-    catalog::enums::EnumDefinition, pg_type::PgType, stored_form::from_stored, time_zone::Zone,
-};
+use hypertide_sql::pg_types::{pg_type::PgType, stored_form::from_stored, time_zone::Zone};
 
-use super::{row_expression, user_types::value_text};
+use super::{
+    row_expression,
+    user_types::{definition_of, value_text},
+};
 
 /// Names and types of the columns of every sequence.
 pub const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
@@ -148,10 +149,7 @@ pub(super) fn older_value(image: &Image, column: &Column) -> Option<String> {
     };
     let value = from_stored(&stored.to_array().ok()?, &column_type.to_arrow()).ok()?;
     let labels = column_type.enum_oid().and_then(|parts| image.catalog.user_type(parts.id));
-    let labels = labels.map(|own| EnumDefinition {
-        id: own.id,
-        name: own.header.name.clone(),
-        labels: own.labels().to_vec(),
-    });
+    let labels =
+        labels.map(|own| definition_of(&image.catalog, own, &|own| own.header.name.clone()));
     value_text(&value, labels.as_ref(), Zone::UTC.into())
 }

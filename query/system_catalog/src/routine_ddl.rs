@@ -6,8 +6,8 @@ use hypertide_meta::catalog::{AclObject, Catalog, Routine, Table};
 use hypertide_proto::{
     ids::TableId,
     routine::{
-        ParallelSafety, ParameterMode, RoutineAttributes, RoutineDefinition, RoutineKind,
-        RoutineParameter, RoutineType, RoutineVolatility,
+        AggregateDefinition, ParallelSafety, ParameterMode, RoutineAttributes, RoutineDefinition,
+        RoutineKind, RoutineParameter, RoutineType, RoutineVolatility,
     },
 };
 use hypertide_sql::{
@@ -18,7 +18,10 @@ use hypertide_sql::{
 
 use super::{
     relation_ddl::privileges::{owner_and_grants, set_clause},
-    user_routines::{named_routines, row_relation, row_types, standard_body::current_definition},
+    user_routines::{
+        aggregates::SupportProperties, named_routines, row_relation, row_types,
+        standard_body::current_definition,
+    },
     user_types::{needed_types, sql_name, type_statements, types_of_table},
     view_query::full_name,
 };
@@ -42,7 +45,7 @@ impl RoutineWriter<'_> {
         let RoutineDefinition { kind, parameters, result, returns_set, .. } = self.definition;
         let columns = parameters.iter().filter(|own| own.mode == ParameterMode::Table);
         let columns: Vec<_> = columns.map(|own| self.write_parameter(own, false)).collect();
-        (*kind == RoutineKind::Function).then(|| match returns_set {
+        (*kind != RoutineKind::Procedure).then(|| match returns_set {
             _ if !columns.is_empty() => format!("TABLE({})", columns.join(", ")),
             true => format!("SETOF {}", (self.type_name)(*result)),
             false => (self.type_name)(*result),
@@ -70,6 +73,29 @@ impl RoutineWriter<'_> {
             format!("AS {quote}${body}{quote}$")
         });
         lines.join("\n")
+    }
+
+    /// Like [`Self::write_definition`], for an aggregate.
+    fn write_aggregate(&self, catalog: &Catalog, own: &AggregateDefinition) -> String {
+        let name = |function| SupportProperties::of(catalog, function).name;
+        let parallel = match self.definition.attributes.parallel {
+            ParallelSafety::Safe => "safe",
+            ParallelSafety::Restricted => "restricted",
+            ParallelSafety::Unsafe => "unsafe",
+        };
+        let options = [
+            ("SFUNC", Some(name(own.transition))),
+            ("STYPE", Some((self.type_name)(own.state))),
+            ("SSPACE", Some(own.state_bytes.to_string())),
+            ("INITCOND", own.initial_state.as_deref().map(quote_literal)),
+            ("FINALFUNC", own.finalizer.map(name)),
+            ("FINALFUNC_EXTRA", Some(own.has_final_extra.to_string())),
+            ("COMBINEFUNC", own.combiner.map(name)),
+            ("PARALLEL", Some(parallel.to_owned())),
+        ];
+        let options =
+            options.into_iter().filter_map(|(name, value)| Some(format!("{name} = {}", value?)));
+        format!("({}) ({})", self.write_parameters(false), options.collect::<Vec<_>>().join(", "))
     }
 
     fn write_parameter(&self, parameter: &RoutineParameter, with_default: bool) -> String {
@@ -131,8 +157,11 @@ fn full_type(catalog: &Catalog, declared: RoutineType) -> String {
 pub(super) fn routine_statements(catalog: &Catalog, routine: &Routine) -> Vec<String> {
     let Routine { header, comment, .. } = routine;
     let definition = &current_definition(catalog, routine);
-    let rest =
-        RoutineWriter { definition, type_name: &|own| full_type(catalog, own) }.write_definition();
+    let writer = RoutineWriter { definition, type_name: &|own| full_type(catalog, own) };
+    let rest = match &definition.aggregate {
+        Some(own) => writer.write_aggregate(catalog, own),
+        None => writer.write_definition(),
+    };
     let kind = definition.kind.noun().to_ascii_uppercase();
     let mut statements = vec![
         format!("CREATE SCHEMA IF NOT EXISTS {}", quoted(&header.schema)),
@@ -193,7 +222,10 @@ impl<'a> CreationOrder<'a> {
             return;
         }
         if let Some(routine) = self.catalog.routine(id) {
-            routine.user_types().for_each(|used| self.add_object(used));
+            routine
+                .user_types()
+                .chain(routine.definition.support_routines())
+                .for_each(|used| self.add_object(used));
             match row_types(routine).next() {
                 Some(_) => self.waiting.extend([(id, routine)]),
                 None => self.statements.extend(routine_statements(self.catalog, routine)),

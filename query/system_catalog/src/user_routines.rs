@@ -1,5 +1,6 @@
 //! The functions and procedures that users define, as a session names them.
 
+pub mod aggregates;
 mod calls;
 pub mod standard_body;
 
@@ -66,8 +67,14 @@ impl<'a> UserRoutines<'a> {
         let mut found = self.named(schema.as_deref(), &name);
         found.retain(|routine| schema.is_some() || self.is_first(routine));
         let name = schema.map_or(name.clone(), |schema| format!("{schema}.{name}"));
-        let has_kind =
-            |routine: &Routine| wanted.kind.is_none_or(|kind| kind == routine.definition.kind);
+        // GRANT and ALTER also name an aggregate as a function.
+        let has_kind = |routine: &Routine| {
+            wanted.kind.is_none_or(|kind| {
+                kind == routine.definition.kind
+                    || (kind, routine.definition.kind)
+                        == (RoutineKind::Function, RoutineKind::Aggregate)
+            })
+        };
         let mut missing = format!("could not find a {noun} named \"{name}\"");
         if let Some(parameters) = &wanted.parameters {
             let inputs = parameters.iter().filter(|own| own.mode != Some(ParameterMode::Out));
@@ -83,7 +90,8 @@ impl<'a> UserRoutines<'a> {
             let types: Vec<_> = types.into_iter().map(|own| self.type_name(own)).collect();
             let call = format!("{name}({})", types.join(", "));
             if !found.is_empty() && !found.iter().copied().any(has_kind) {
-                return Err(Error::of("42809", format_args!("{call} is not a {noun}")));
+                let article = if wanted.kind == Some(RoutineKind::Aggregate) { "an" } else { "a" };
+                return Err(Error::of("42809", format_args!("{call} is not {article} {noun}")));
             }
             missing = format!("{noun} {call} does not exist");
         }

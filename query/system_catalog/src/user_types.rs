@@ -14,7 +14,13 @@ use hypertide_meta::{
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    functions::{io::type_title, quote_identifier, quote_literal},
+    functions::{
+        io::{
+            enum_labels::{to_keys, to_labels},
+            type_title,
+        },
+        quote_identifier, quote_literal,
+    },
     parser::{
         definition::{
             routine::type_spans,
@@ -24,9 +30,14 @@ use hypertide_sql::{
         tree_walk::{SyntaxTree, walk_expressions},
     },
     pg_types::{
-        catalog::{catalog as built_in, enums::EnumDefinition, format_type},
+        catalog::{
+            catalog as built_in,
+            enums::{AttributeDefinition, EnumDefinition},
+            format_type,
+        },
+        composite::anonymous_composite,
         pg_type::PgType,
-        text_output::{TextStyle, write_text},
+        text_output::{TextColumn, TextStyle},
         type_names::{column_type, named_type_or},
     },
     quoting::{qualified, quoted},
@@ -88,7 +99,7 @@ impl<'a> UserTypes<'a> {
     pub fn column_type(self, sql_type: &SqlType) -> Result<ColumnType, Error> {
         let named = match self.named_type(sql_type) {
             Err(error) if error.state.0 == "42704" && self.names_relation(sql_type) => {
-                return Err(Error::unsupported("a column of a composite type"));
+                return Err(Error::unsupported("a column of a relation's row type"));
             }
             named => named?,
         };
@@ -143,11 +154,12 @@ impl<'a> UserTypes<'a> {
         }
     }
 
-    /// Returns the labels of an enum, also for arrays of it; `None` for other types.
+    /// Returns the definition of an enum or a composite type, also for arrays of it; `None` for other types.
     pub fn enum_definition(self, pg_type: PgType) -> Option<EnumDefinition> {
         let own = self.of_oid(pg_type).filter(|own| own.domain().is_none())?;
-        let name = self.shown_name(PgType::of(own.oid(false)));
-        Some(EnumDefinition { id: own.id, name, labels: own.labels().to_vec() })
+        Some(definition_of(&self.image.catalog, own, &|own| {
+            self.shown_name(PgType::of(own.oid(false)))
+        }))
     }
 
     /// Returns the labels of a column; `None` unless it holds enums.
@@ -169,6 +181,9 @@ impl<'a> UserTypes<'a> {
         pg_type: PgType,
         style: TextStyle,
     ) -> Option<String> {
+        if pg_type.enum_id().is_none() {
+            return first_text(values, pg_type, style);
+        }
         value_text(&values.slice(0, 1), self.enum_definition(pg_type).as_ref(), style)
     }
 
@@ -211,10 +226,33 @@ impl<'a> UserTypes<'a> {
     }
 }
 
+/// Returns an enum or a composite type with all that its attributes need.
+pub(crate) fn definition_of(
+    catalog: &Catalog,
+    own: &UserType,
+    name_of: &dyn Fn(&UserType) -> String,
+) -> EnumDefinition {
+    let attributes = own.attributes().iter().map(|attribute| {
+        let pg_type = PgType::of_column(attribute.column_type);
+        let used = pg_type.enum_id().map(|id| catalog.user_type(id).expect("a type in use exists"));
+        AttributeDefinition {
+            name: attribute.name.clone(),
+            pg_type,
+            definition: used.map(|used| definition_of(catalog, used, name_of)),
+        }
+    });
+    EnumDefinition {
+        id: own.id,
+        name: name_of(own),
+        labels: own.labels().to_vec(),
+        attributes: attributes.collect(),
+    }
+}
+
 /// Converts the values that a client has sent for a column, if it holds an enum with these labels.
 pub fn read_labels(values: ArrayRef, labels: Option<&EnumDefinition>) -> Result<ArrayRef, Error> {
     match labels {
-        Some(labels) => Ok(labels.to_keys(&values)?),
+        Some(labels) => Ok(to_keys(labels, &values)?),
         None => Ok(values),
     }
 }
@@ -225,9 +263,18 @@ pub fn value_text(
     labels: Option<&EnumDefinition>,
     style: TextStyle,
 ) -> Option<String> {
-    let labelled = labels.and_then(|labels| labels.to_labels(value).ok());
+    let labelled = labels.and_then(|labels| to_labels(labels, value).ok());
+    let pg_type = match labels.is_some_and(|own| !own.attributes.is_empty()) {
+        true => anonymous_composite(value.data_type().is_nested()),
+        false => PgType::UNKNOWN,
+    };
+    first_text(labelled.as_ref().unwrap_or(value), pg_type, style)
+}
+
+fn first_text(values: &ArrayRef, pg_type: PgType, style: TextStyle) -> Option<String> {
     let mut text = Vec::new();
-    write_text(labelled.as_ref().unwrap_or(value), 0, style, &mut text)
+    TextColumn::of_type(&values.slice(0, 1), pg_type, style)
+        .write(0, &mut text)
         .then(|| String::from_utf8_lossy(&text).into_owned())
 }
 
@@ -299,6 +346,11 @@ pub fn may_name(catalog: &Catalog, stored: &StoredText, own: &UserType) -> bool 
     !name_spans(catalog, stored, own).is_ok_and(|spans| spans.is_empty())
 }
 
+/// Returns the composite types of the database. Each also is a relation in `pg_class`.
+pub(crate) fn composite_types(catalog: &Catalog) -> impl Iterator<Item = &UserType> {
+    catalog.user_types().filter(|own| !own.attributes().is_empty())
+}
+
 /// Returns the types that the columns of a table have, or that its texts name.
 pub fn types_of_table<'a>(
     catalog: &'a Catalog,
@@ -312,9 +364,11 @@ pub fn types_of_table<'a>(
     with_needed_types(catalog, used.collect()).into_iter()
 }
 
-/// Returns the types over which a domain is defined, or that its texts name.
+/// Returns the types of attributes, or those over which a domain is defined or that its texts name.
 pub fn needed_types<'a>(catalog: &'a Catalog, own: &UserType) -> Vec<&'a UserType> {
-    let Some(domain) = own.domain() else { return Vec::new() };
+    let Some(domain) = own.domain() else {
+        return own.attribute_types().filter_map(|id| catalog.user_type(id)).collect();
+    };
     let texts = catalog.stored_texts(own.id);
     catalog
         .user_types()
@@ -349,6 +403,13 @@ pub(super) fn type_statements(catalog: &Catalog, own: &UserType) -> Vec<String> 
         vec![format!("CREATE SCHEMA IF NOT EXISTS {}", quoted(&own.header.schema))];
     statements.extend(match own.domain() {
         Some(domain) => domains::create_statements(catalog, own, domain),
+        None if !own.attributes().is_empty() => {
+            let attributes = own.attributes().iter().map(|own| {
+                format!("{} {}", quoted(&own.name), declared_name(catalog, own.column_type))
+            });
+            let attributes = attributes.collect::<Vec<_>>().join(", ");
+            vec![format!("CREATE TYPE IF NOT EXISTS {name} AS ({attributes})")]
+        }
         None => vec![format!("CREATE TYPE IF NOT EXISTS {name} AS ENUM ({})", labels.join(", "))],
     });
     statements.extend(

@@ -7,8 +7,8 @@ use hypertide_proto::{ids::TableId, schema::Column, version::ClusterVersion};
 use super::{Command, HypertableSpec};
 use crate::catalog::{
     CaggChange, CommitRecord, DatabaseChange, DimensionChange, IndexChange, LockMode, ObjectChange,
-    RelationChange, SequenceMove, StagedChange, TableChange, TypeAlteration, TypeChange, TypeKind,
-    row::encode,
+    RelationChange, RoutineChange, SequenceMove, StagedChange, TableChange, TypeAlteration,
+    TypeChange, TypeKind, row::encode,
 };
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
@@ -479,6 +479,14 @@ impl ObjectChange {
                     effect: TableEffect::Constrains,
                     ..properties
                 }
+            }
+            Self::Type(TypeChange::Create { kind: TypeKind::Composite(_), .. }) => {
+                CommandProperties { since: ClusterVersion::APPLICATIONS, ..properties }
+            }
+            Self::Routine(RoutineChange::Create { definition, .. })
+                if definition.aggregate.is_some() =>
+            {
+                CommandProperties { since: ClusterVersion::APPLICATIONS, ..properties }
             }
             Self::Type(_) => CommandProperties { since: ClusterVersion::DATABASES, ..properties },
             Self::Routine(_) => CommandProperties { since: ClusterVersion::ROUTINES, ..properties },

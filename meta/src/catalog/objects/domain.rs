@@ -59,12 +59,12 @@ pub struct DomainChange {
 }
 
 impl UserType {
-    /// Returns the definition of a domain; `None` for an enum.
+    /// Returns the definition of a domain; `None` for other types.
     #[must_use]
     pub const fn domain(&self) -> Option<&Domain> {
         match &self.kind {
             TypeKind::Domain(domain) => Some(domain),
-            TypeKind::Enum(_) => None,
+            TypeKind::Enum(_) | TypeKind::Composite(_) => None,
         }
     }
 }

@@ -149,6 +149,12 @@ impl Catalog {
         ids.filter_map(|id| self.routine(*id)).filter(|routine| self.scope.includes(routine.scope))
     }
 
+    /// Returns the aggregates that consist of a function.
+    pub fn aggregates_calling(&self, id: TableId) -> impl Iterator<Item = &Routine> {
+        self.all_routines()
+            .filter(move |own| own.definition.support_routines().any(|used| used == id))
+    }
+
     pub(crate) fn existing_routine(&self, id: TableId) -> Result<&Routine, Reject> {
         self.routine(id).ok_or_else(|| Reject::DroppedConcurrently("function".to_owned()))
     }
@@ -198,7 +204,10 @@ impl Catalog {
             RoutineChange::Drop(ids) => {
                 for id in ids {
                     let object = self.existing_routine(*id)?.to_string();
-                    let dependents = self.routine_dependents(*id);
+                    let mut dependents = self.routine_dependents(*id);
+                    let aggregates =
+                        self.aggregates_calling(*id).filter(|own| !ids.contains(&own.id));
+                    dependents.extend(aggregates.map(ToString::to_string));
                     if !dependents.is_empty() {
                         return Err(Reject::HasDependents { object, dependents });
                     }
@@ -264,6 +273,7 @@ impl Catalog {
         check_name(name)?;
         self.check_temp_name(schema)?;
         self.existing_schema(schema)?;
+        row.definition.support_routines().try_for_each(|id| self.existing_routine(id).map(drop))?;
         let is_twin = |other: &Routine| {
             other.id != row.id
                 && other.header.schema == *schema

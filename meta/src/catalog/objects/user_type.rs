@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use hypertide_proto::{
     ids::TableId,
-    schema::{EnumLabel, EnumOid, LABELS_MAX, TableSchema},
+    schema::{ColumnType, EnumLabel, EnumOid, LABELS_MAX, TableSchema},
 };
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,18 @@ pub enum TypeKind {
     Enum(Vec<EnumLabel>),
     /// Those of another type that satisfy constraints.
     Domain(Domain),
+    /// Rows of one or more attributes with distinct names. They never change, and none has a domain.
+    Composite(Vec<TypeAttribute>),
+}
+
+/// An attribute of a composite type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TypeAttribute {
+    /// Name.
+    pub name: String,
+    /// Type.
+    pub column_type: ColumnType,
 }
 
 /// A change of a type.
@@ -93,7 +105,10 @@ impl UserType {
     /// Returns the OID of the type, or that of its arrays.
     #[must_use]
     pub fn oid(&self, is_array: bool) -> u32 {
-        EnumOid { id: self.id, is_array }.to_oid().expect("the creation has checked the id")
+        let is_composite = matches!(self.kind, TypeKind::Composite(_));
+        EnumOid { id: self.id, is_array, is_composite }
+            .to_oid()
+            .expect("the creation has checked the id")
     }
 
     /// Returns true for the OID of the type or of its arrays.
@@ -107,8 +122,22 @@ impl UserType {
     pub fn labels(&self) -> &[EnumLabel] {
         match &self.kind {
             TypeKind::Enum(labels) => labels,
-            TypeKind::Domain(_) => &[],
+            TypeKind::Domain(_) | TypeKind::Composite(_) => &[],
         }
+    }
+
+    /// Returns the attributes of a composite type; none for other types.
+    #[must_use]
+    pub fn attributes(&self) -> &[TypeAttribute] {
+        match &self.kind {
+            TypeKind::Composite(attributes) => attributes,
+            TypeKind::Enum(_) | TypeKind::Domain(_) => &[],
+        }
+    }
+
+    /// Returns the ids of the users' types that its attributes have.
+    pub fn attribute_types(&self) -> impl Iterator<Item = TableId> {
+        self.attributes().iter().filter_map(|own| Some(own.column_type.enum_oid()?.id))
     }
 
     /// Returns the names of the columns of a relation that have the type or arrays of it.
@@ -130,7 +159,9 @@ impl UserType {
     fn labels_mut(&mut self) -> Result<&mut Vec<EnumLabel>, Reject> {
         match &mut self.kind {
             TypeKind::Enum(labels) => Ok(labels),
-            TypeKind::Domain(_) => Err(Reject::NotSupported("a domain has no labels".to_owned())),
+            TypeKind::Domain(_) | TypeKind::Composite(_) => {
+                Err(Reject::NotSupported("only an enum has labels".to_owned()))
+            }
         }
     }
 
@@ -221,6 +252,7 @@ impl Catalog {
                 {
                     self.existing_type(base.id)?;
                 }
+                row.attribute_types().try_for_each(|used| self.existing_type(used).map(drop))?;
                 check_values(&row)?;
                 self.next_relation_id();
                 self.put_user_type(row, step);
@@ -235,6 +267,9 @@ impl Catalog {
                 dependents.extend(routines.map(ToString::to_string));
                 let domains = self.domains().filter(|(_, domain)| row.has_oid(domain.base_oid));
                 dependents.extend(domains.map(|(own, _)| own.to_string()));
+                let composites =
+                    self.user_types().filter(|own| own.attribute_types().any(|used| used == *id));
+                dependents.extend(composites.map(ToString::to_string));
                 if !dependents.is_empty() {
                     return Err(Reject::HasDependents { object: row.to_string(), dependents });
                 }
@@ -306,7 +341,7 @@ impl Catalog {
 
 /// Refuses labels that violate their invariants. The caller has checked them against an earlier catalog.
 fn check_values(row: &UserType) -> Result<(), Reject> {
-    if (EnumOid { id: row.id, is_array: true }).to_oid().is_none() {
+    if (EnumOid { id: row.id, is_array: true, is_composite: false }).to_oid().is_none() {
         return Err(Reject::NotSupported("the OIDs for types are used up".to_owned()));
     }
     let labels = row.labels();

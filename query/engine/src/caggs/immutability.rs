@@ -85,7 +85,7 @@ fn is_temporal(pg_type: PgType) -> bool {
     has_zone(element)
         || catalog()
             .type_entry(element.oid)
-            .is_some_and(|entry| matches!(entry.category, 'D' | 'T'))
+            .is_some_and(|entry| matches!(entry.category, 'D' | 'T' | 'R'))
 }
 
 /// Returns true if the text of a value may depend on the time zone.

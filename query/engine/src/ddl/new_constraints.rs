@@ -180,7 +180,7 @@ async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result
     let elements: Vec<String> = texts.guarded_elements().collect();
     let mut clauses = texts.condition();
     if !key.nulls_not_distinct {
-        clauses.extend(elements.iter().map(|element| format!(" AND {element} IS NOT NULL")));
+        clauses.extend(elements.iter().map(|element| format!(" AND num_nulls({element}) = 0")));
     }
     let numbers: Vec<String> = (1..=elements.len()).map(|number| number.to_string()).collect();
     let clauses = format!("{clauses} GROUP BY {} HAVING count(*) > 1", numbers.join(", "));
@@ -210,7 +210,9 @@ async fn check_nulls(session: &mut Session, table: &Table, column: &str) -> Resu
     let Some(now) = frame.snapshot.image.catalog.table(table.id) else {
         return Err(Error::no_relation(&table.name));
     };
-    if find_row(&frame, now, "1", &format!("{} IS NULL", quoted(column))).await?.is_none() {
+    // IS NULL alone also holds for a composite value whose attributes are NULL.
+    let is_null = format!("{0} IS NULL AND num_nulls({0}) = 1", quoted(column));
+    if find_row(&frame, now, "1", &is_null).await?.is_none() {
         return Ok(());
     }
     let table = &now.name;

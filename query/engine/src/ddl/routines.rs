@@ -1,5 +1,6 @@
 //! CREATE, ALTER, COMMENT ON and DROP of functions and procedures.
 
+mod aggregate;
 mod body;
 pub(super) mod column_changes;
 mod definition;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use hypertide_meta::catalog::{
     ObjectChange, Reject, RelationHeader, Routine, RoutineAlteration, RoutineChange,
 };
-use hypertide_proto::schema::NAME_BYTES_MAX;
+use hypertide_proto::{routine::RoutineKind, schema::NAME_BYTES_MAX};
 use hypertide_runtime::{
     Error,
     access::{Object, Right},
@@ -119,6 +120,9 @@ async fn alter(
     frame.rights.check(Right::Own, Object::Routine(routine))?;
     let RelationHeader { schema, name, .. } = &routine.header;
     let alteration = match action {
+        RoutineAction::SetAttributes(_) if routine.definition.aggregate.is_some() => {
+            return Err(aggregate::not_a_function(name));
+        }
         RoutineAction::SetAttributes(clauses) => {
             let old = Box::new(routine.definition.attributes.clone());
             let new =
@@ -175,6 +179,12 @@ async fn drop_named(
     let mut ids = Vec::new();
     for name in names {
         match frame.user_routines().find(name) {
+            Ok(routine)
+                if routine.definition.aggregate.is_some()
+                    && name.kind == Some(RoutineKind::Function) =>
+            {
+                return Err(aggregate::not_a_function(&routine.header.name));
+            }
             Ok(routine) => {
                 frame.rights.check_drop(Object::Routine(routine), &routine.header.schema)?;
                 ids.push(routine.id);

@@ -4,6 +4,7 @@
 //! so it pauses regularly, and everything that it changes in the session is restored by guards.
 
 mod assignment;
+mod composite;
 mod cursors;
 mod expressions;
 mod loops;
@@ -11,7 +12,7 @@ mod many_rows;
 mod messages;
 mod queries;
 mod results;
-mod row_text;
+
 mod value_memory;
 
 use std::{

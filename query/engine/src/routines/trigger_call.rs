@@ -9,7 +9,7 @@ use hypertide_meta::catalog::Relation;
 use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    functions::io::assign,
+    functions::io::{assign, enum_labels::to_labels},
     pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, time_zone::Zone},
 };
 use hypertide_system_catalog::columns::column_domains;
@@ -131,7 +131,7 @@ impl<'a> TableRows<'a> {
                 (None, _) => RoutineValue::null(pg_type),
                 (Some(row), None) => RoutineValue::of_row(pg_type, row.column(at), 0)?,
                 (Some(row), Some(labels)) => {
-                    RoutineValue::of_row(pg_type, &labels.to_labels(row.column(at))?, 0)?
+                    RoutineValue::of_row(pg_type, &to_labels(labels, row.column(at))?, 0)?
                 }
             };
             Ok((column.name.clone(), value))

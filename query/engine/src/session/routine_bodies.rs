@@ -9,7 +9,7 @@ use std::{
 use hypertide_meta::catalog::Routine;
 use hypertide_proto::{
     ids::TableId,
-    routine::{RoutineKind, RoutineLanguage, RoutineType, RoutineVolatility},
+    routine::{AggregateDefinition, RoutineKind, RoutineLanguage, RoutineType, RoutineVolatility},
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -20,7 +20,10 @@ use hypertide_sql::{
     },
     pg_types::pg_type::PgType,
 };
-use hypertide_system_catalog::user_routines::standard_body::current_definition;
+use hypertide_system_catalog::user_routines::{
+    aggregates::{SupportProperties, aggregate_body},
+    standard_body::current_definition,
+};
 use sqlparser::ast::{Expr, Statement as Ast};
 
 use super::{
@@ -78,6 +81,33 @@ impl RoutineCode {
         Self::of_instance(frame, routine, &frame.user_routines().describe(routine).as_declared())
     }
 
+    /// Returns the code that computes an aggregate for one group. The binder has chosen its parameters.
+    fn of_aggregate(
+        frame: &Frame,
+        routine: &Routine,
+        aggregate: &AggregateDefinition,
+        instance: &RoutineInstance,
+    ) -> Self {
+        let catalog = &frame.snapshot.defining().catalog;
+        let parameters = instance.parameters.iter().map(|pg_type| CodeParameter {
+            name: String::new(),
+            pg_type: *pg_type,
+            fields: Vec::new(),
+            is_input: true,
+            is_output: false,
+        });
+        let mut called = aggregate.finalizer.into_iter().chain([aggregate.transition]);
+        Self {
+            name: routine.header.name.clone(),
+            signature: frame.user_routines().signature(routine),
+            body: aggregate_body(catalog, aggregate, routine.definition.parameters.len()),
+            parameters: parameters.collect(),
+            result: CodeResult::Value(instance.result),
+            is_volatile: called.any(|own| SupportProperties::of(catalog, own).is_volatile),
+            ..Self::default()
+        }
+    }
+
     /// Returns the code of a routine with the types of one call.
     pub(crate) fn of_instance(
         frame: &Frame,
@@ -85,6 +115,9 @@ impl RoutineCode {
         instance: &RoutineInstance,
     ) -> Result<Self, Error> {
         let definition = current_definition(&frame.snapshot.defining().catalog, routine);
+        if let Some(aggregate) = &definition.aggregate {
+            return Ok(Self::of_aggregate(frame, routine, aggregate, instance));
+        }
         let attributes = &definition.attributes;
         let (language, body) = match definition.language {
             RoutineLanguage::Sql => (CodeLanguage::Sql, body_statements(&definition)?.join(";\n")),

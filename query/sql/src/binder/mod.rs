@@ -119,6 +119,8 @@ struct ColumnFacts {
     start: Option<Location>,
     /// Names and types of the fields of a record.
     fields: Vec<(String, PgType)>,
+    /// For an attribute of the result of a function in FROM: the name of that item, and its composite type.
+    composite: Option<(String, PgType)>,
     /// True for the number of a function's row that only keeps the rows in order: the statement cannot name it.
     is_hidden_ordinality: bool,
     /// Column of a table or view whose values it has.

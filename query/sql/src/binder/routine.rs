@@ -5,6 +5,7 @@
 //!                                          └────────▶ a function of the session, which runs the body
 //! ```
 
+mod aggregate;
 mod body;
 mod inline;
 mod resolve;

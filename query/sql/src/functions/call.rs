@@ -14,6 +14,7 @@ use crate::{
     pg_types::{
         catalog::catalog,
         pg_type::{Oid, PgType},
+        range::RangeType,
     },
 };
 
@@ -52,6 +53,8 @@ pub fn key_kernel(pg_type: PgType) -> Option<(&'static str, DataType)> {
         PgType::TIMETZ => ("timetz_key", DataType::Int64),
         PgType::RECORD => ("record_key", DataType::Binary),
         PgType { oid: INET | CIDR, .. } => ("network_key", DataType::Binary),
+        _ if of.is_composite() => ("composite_key", DataType::Binary),
+        _ if RangeType::of(of).is_some() => ("range_key", DataType::Binary),
         _ if catalog().element_of(of).is_some() => ("array_key", DataType::Binary),
         _ => return None,
     })

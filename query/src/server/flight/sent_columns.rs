@@ -62,6 +62,7 @@ impl SentColumns {
 /// Returns true if clients would not understand the values of a column.
 fn is_sent_as_text(data_type: &DataType, pg_type: PgType) -> bool {
     match data_type {
+        _ if pg_type.is_composite() => true,
         DataType::LargeBinary => true,
         DataType::UInt32 => matches!(pg_type, PgType::REGTYPE | PgType::REGPROC),
         _ => false,
@@ -102,7 +103,9 @@ fn sent_column(
     sent: &DataType,
 ) -> Result<ArrayRef, DataFusionError> {
     Ok(match (column.data_type(), sent) {
-        (own, sent) if own == sent => Arc::clone(column),
+        (own, sent) if own == sent && !own.is_nested() && !pg_type.is_composite() => {
+            Arc::clone(column)
+        }
         (own, _) if is_sent_as_text(own, pg_type) => texts(column, pg_type),
         (DataType::List(element), DataType::List(sent)) => {
             let list = column.as_list::<i32>();
@@ -111,7 +114,7 @@ fn sent_column(
             let (offsets, nulls) = (list.offsets().clone(), list.nulls().cloned());
             Arc::new(ListArray::try_new(Arc::clone(sent), offsets, values, nulls)?)
         }
-        (DataType::Struct(fields), DataType::Struct(sent)) => {
+        (DataType::Struct(fields), DataType::Struct(sent)) if !fields.is_empty() => {
             let record = column.as_struct();
             let columns = record.columns().iter().zip(fields).zip(sent);
             let columns = columns.map(|((column, field), sent)| {
@@ -124,7 +127,7 @@ fn sent_column(
     })
 }
 
-/// Returns the texts of values that do not depend on settings of the session.
+/// Returns the texts of values in the default style.
 fn texts(column: &ArrayRef, pg_type: PgType) -> ArrayRef {
     let values = TextColumn::of_type(column, pg_type, TextStyle::default());
     let mut builder = StringBuilder::with_capacity(column.len(), 0);

@@ -81,7 +81,8 @@ pub fn take_bytes<const N: usize>(data: &mut &[u8]) -> Result<[u8; N], Error> {
     Ok(*bytes)
 }
 
-fn take_slice<'a>(data: &mut &'a [u8], length: usize) -> Result<&'a [u8], Error> {
+/// Takes a number of bytes.
+pub fn take_slice<'a>(data: &mut &'a [u8], length: usize) -> Result<&'a [u8], Error> {
     let (bytes, rest) = data.split_at_checked(length).ok_or_else(too_short)?;
     *data = rest;
     Ok(bytes)

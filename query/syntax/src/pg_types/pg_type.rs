@@ -85,6 +85,10 @@ types! {
     INTERVAL = 1186;
     /// `time with time zone`.
     TIMETZ = 1266;
+    /// `bit`.
+    BIT = 1560;
+    /// `bit varying`.
+    VARBIT = 1562;
     /// `numeric`.
     NUMERIC = 1700;
     /// `regoper`.
@@ -162,7 +166,19 @@ impl PgType {
         ColumnType::of_catalog(self.oid, self.modifier)
     }
 
-    /// Returns the id of an enum type, also for arrays of it. A declared type may be a domain instead.
+    /// Returns true for a type of `CREATE TYPE … AS (…)`.
+    #[must_use]
+    pub fn is_composite(self) -> bool {
+        EnumOid::of_oid(self.oid).is_some_and(|parts| parts.is_composite && !parts.is_array)
+    }
+
+    /// Returns true for a composite type, and for arrays of one.
+    #[must_use]
+    pub fn holds_composites(self) -> bool {
+        EnumOid::of_oid(self.oid).is_some_and(|parts| parts.is_composite)
+    }
+
+    /// Returns the id of an enum or a composite type, also for arrays of it. A declared type may be a domain instead.
     #[must_use]
     pub fn enum_id(self) -> Option<TableId> {
         EnumOid::of_oid(self.oid).map(|parts| parts.id)

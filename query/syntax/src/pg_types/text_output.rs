@@ -5,6 +5,7 @@
 
 mod date_format;
 mod interval_format;
+mod nested_text;
 
 use std::{fmt, io::Write as _, sync::Arc};
 
@@ -23,7 +24,7 @@ use arrow::{
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
 
-use self::date_format::{write_styled_date, write_styled_timestamp};
+pub(super) use self::date_format::{write_styled_date, write_styled_timestamp};
 pub use self::{
     date_format::DateFormat,
     interval_format::{IntervalFormat, write_interval},
@@ -34,6 +35,7 @@ use super::{
     catalog::{catalog, object_namer},
     numeric::Numeric,
     pg_type::{Oid, PgType},
+    range::RangeType,
     time_zone::Zone,
 };
 
@@ -66,6 +68,8 @@ enum Values {
     /// Names of types or functions by their OIDs.
     ObjectName(UInt32Array, fn(Oid) -> String),
     Utf8(StringArray),
+    /// Ranges or composite values.
+    Nested(StringArray, PgType),
     LargeUtf8(LargeStringArray),
     Utf8View(StringViewArray),
     Binary(BinaryArray, bool),
@@ -138,6 +142,9 @@ impl TextColumn {
             }
             Values::ObjectName(array, name_of) => write_display(name_of(array.value(row)), out),
             Values::Utf8(array) => out.extend_from_slice(array.value(row).as_bytes()),
+            Values::Nested(array, pg_type) => {
+                nested_text::write_restyled(array.value(row), *pg_type, &self.style, out)
+            }
             Values::LargeUtf8(array) => out.extend_from_slice(array.value(row).as_bytes()),
             Values::Utf8View(array) => out.extend_from_slice(array.value(row).as_bytes()),
             Values::Binary(array, escape) => write_bytes(array.value(row), *escape, out),
@@ -211,6 +218,12 @@ impl Values {
     fn new(array: &ArrayRef, pg_type: PgType, style: TextStyle) -> Self {
         match array.data_type() {
             DataType::Null => Self::Null,
+            DataType::Utf8 | DataType::Utf8View
+                if (pg_type.is_composite() || RangeType::of(pg_type).is_some())
+                    && let Ok(texts) = cast(array, &DataType::Utf8) =>
+            {
+                Self::Nested(texts.as_string().clone(), pg_type)
+            }
             DataType::Boolean => Self::Bool(array.as_boolean().clone()),
             DataType::Int32 => Self::Int32(array.as_primitive().clone()),
             DataType::Int64 => Self::Int64(array.as_primitive().clone()),

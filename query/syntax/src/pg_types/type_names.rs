@@ -21,8 +21,6 @@ const LENGTH_MAX: i64 = 10_485_760;
 const BITS_MAX: i64 = 83_886_080;
 /// Fractional digits of a second in timestamps.
 const TIME_PRECISION: i32 = 6;
-const BIT: PgType = PgType::of(1560);
-const VARBIT: PgType = PgType::of(1562);
 
 /// Returns the type that a cast or column definition names, with its modifier. Fails with 42704 for an unknown type,
 /// and with 22023 for a modifier out of range.
@@ -128,8 +126,8 @@ fn scalar_type(sql_type: &SqlType) -> Result<PgType, Error> {
         SqlType::Char(length) | SqlType::Character(length) => {
             modified(PgType::BPCHAR, declared_length(*length)?.or(Some(1)))
         }
-        SqlType::Bit(length) => modified(BIT, length.or(Some(1))),
-        SqlType::BitVarying(length) | SqlType::VarBit(length) => modified(VARBIT, *length),
+        SqlType::Bit(length) => modified(PgType::BIT, length.or(Some(1))),
+        SqlType::BitVarying(length) | SqlType::VarBit(length) => modified(PgType::VARBIT, *length),
         SqlType::Time(precision, zone) => {
             modified(if has_zone(*zone) { PgType::TIMETZ } else { PgType::TIME }, *precision)
         }
@@ -189,8 +187,8 @@ fn with_modifiers(pg_type: PgType, modifiers: &[i64]) -> Result<PgType, Error> {
     let modifier = match pg_type {
         PgType::VARCHAR => length(only()?, "varchar", LENGTH_MAX)? + MODIFIER_HEADER,
         PgType::BPCHAR => length(only()?, "char", LENGTH_MAX)? + MODIFIER_HEADER,
-        BIT => length(only()?, "bit", BITS_MAX)?,
-        VARBIT => length(only()?, "varbit", BITS_MAX)?,
+        PgType::BIT => length(only()?, "bit", BITS_MAX)?,
+        PgType::VARBIT => length(only()?, "varbit", BITS_MAX)?,
         PgType::NUMERIC => {
             let (precision, scale) = match modifiers {
                 [precision] => (*precision, 0),

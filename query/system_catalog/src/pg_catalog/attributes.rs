@@ -10,6 +10,7 @@ use crate::{
     row_source::SystemTableContext,
     table_ddl::storage_clauses::option_array,
     typed_row::typed_row,
+    user_types::composite_types,
 };
 
 /// Names and types of the system columns, which have the numbers from -1 down.
@@ -66,6 +67,13 @@ pub(crate) fn attributes(context: &SystemTableContext<'_>) -> Vec<AttributeRow> 
         for (number, (name, pg_type)) in (1_i64..).zip(index_columns(&session, &index)) {
             let column = ColumnDescription::plain(&name, pg_type);
             rows.push(attribute(oid::of_index(&index), number, &column));
+        }
+    }
+    for own in composite_types(&image.catalog) {
+        for (number, field) in (1_i64..).zip(own.attributes()) {
+            let column =
+                ColumnDescription::plain(&field.name, PgType::of_column(field.column_type));
+            rows.push(attribute(oid::of_relation(own.id), number, &column));
         }
     }
     for (oid, view) in oid::system_tables() {

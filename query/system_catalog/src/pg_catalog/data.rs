@@ -18,6 +18,7 @@ use hypertide_runtime::Error;
 use hypertide_sql::pg_types::{
     catalog::{CastContext, CastMethod, catalog},
     pg_type::{Oid, PgType},
+    range::RangeType,
 };
 
 use super::PG_CATALOG;
@@ -37,6 +38,7 @@ pub(crate) const RANGES: FromFile = FromFile("pg_range", include_str!("data/pg_r
 
 const ANY_ARRAY: Oid = 2277;
 const ANY_ENUM: Oid = 3500;
+const ANY_RANGE: Oid = 3831;
 
 /// The name of a table that never changes, and its rows in COPY's text format.
 pub(crate) struct FromFile(&'static str, &'static str);
@@ -86,6 +88,7 @@ impl TypeDetails {
             (None, Some(element)) => {
                 Self { element: element.oid.into(), ..Self::of(PgType::INT4_ARRAY) }
             }
+            (None, None) if pg_type.is_composite() => Self::of(PgType::RECORD),
             (None, None) if pg_type.enum_id().is_some() => {
                 Self { functions: [0, 3506, 3507, 3532, 3533, 0, 0, 0], ..Self::of(PgType::INT4) }
             }
@@ -169,6 +172,12 @@ pub(super) fn equality_operator(left: PgType, right: PgType) -> i64 {
 fn compared_as(pg_type: PgType) -> Oid {
     if catalog().element_of(pg_type).is_some() {
         return ANY_ARRAY;
+    }
+    if pg_type.is_composite() {
+        return PgType::RECORD.oid;
+    }
+    if RangeType::of(pg_type).is_some() {
+        return ANY_RANGE;
     }
     if pg_type.enum_id().is_some() {
         return ANY_ENUM;

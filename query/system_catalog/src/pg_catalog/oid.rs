@@ -18,6 +18,7 @@ use crate::{
     indexes::{IndexOrigin, RelationIndex, find_index},
     search_path::SearchPath,
     system_tables::{SYSTEM_TABLES, SystemTable},
+    user_types::{UserTypes, composite_types},
     view_query::full_name,
 };
 
@@ -83,6 +84,9 @@ impl SessionCatalog {
     /// Returns true if the session finds the relation with this OID by its name alone. For an index, that of its table
     /// counts. Returns `None` if there is no such relation.
     pub(super) fn sees(&self, oid: i64) -> Option<bool> {
+        if let Some(own) = composite_type(self, oid) {
+            return Some(UserTypes { image: &self.image, path: &self.path }.is_visible(own));
+        }
         let indexed = || index(self, oid).map(|index| index.relation);
         let (schema, name) = match relation(self, oid).or_else(indexed) {
             Some(relation) => (relation.schema(), relation.name()),
@@ -202,6 +206,11 @@ pub(crate) fn of_schema(name: &str) -> i64 {
     }
 }
 
+/// Returns the composite type whose row in `pg_class` has this OID.
+fn composite_type(image: &Image, oid: i64) -> Option<&UserType> {
+    composite_types(&image.catalog).find(|own| of_relation(own.id) == oid)
+}
+
 /// Returns the table, view or sequence with this OID.
 pub(super) fn relation(image: &Image, oid: i64) -> Option<Relation<'_>> {
     let id = TableId(u64::try_from(oid.checked_sub(TABLES)?).ok()?);
@@ -228,7 +237,13 @@ pub(super) fn of_name(relations: &SessionCatalog, text: &str) -> Option<i64> {
     }
     let (schema, name) = split(text);
     let index = || find_index(relations, &relations.path, schema.as_deref(), &name);
-    of_relation_name(relations, schema.as_deref(), &name).or_else(|| Some(of_index(&index()?)))
+    of_relation_name(relations, schema.as_deref(), &name)
+        .or_else(|| Some(of_index(&index()?)))
+        .or_else(|| {
+            let own = UserTypes { image: &relations.image, path: &relations.path }
+                .find(schema.as_deref(), &name)?;
+            (!own.attributes().is_empty()).then(|| of_relation(own.id))
+        })
 }
 
 fn of_relation_name(relations: &SessionCatalog, schema: Option<&str>, name: &str) -> Option<i64> {
@@ -295,6 +310,9 @@ pub(super) fn name(relations: &SessionCatalog, oid: i64) -> Option<String> {
     let (schema, name) = match (&index, relation(relations, oid)) {
         (Some(index), _) => (index.relation.schema(), index.name()),
         (None, Some(relation)) => (relation.schema(), relation.name()),
+        (None, None) if let Some(own) = composite_type(relations, oid) => {
+            (own.header.schema.as_str(), own.header.name.as_str())
+        }
         (None, None) => view(oid).map(|view| (view.schema, view.name))?,
     };
     match relations.sees(oid)? {

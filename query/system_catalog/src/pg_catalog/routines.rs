@@ -1,8 +1,8 @@
 //! Functions, operators and casts in `pg_catalog`. The rows come from the tables by which the binder resolves calls, so they
 //! include entries that are refused with 0A000. `pg_proc` also lists the administrative functions.
 
-use hypertide_meta::Image;
-use hypertide_proto::routine::RoutineLanguage;
+use hypertide_meta::{Image, catalog::Routine};
+use hypertide_proto::routine::{RoutineLanguage, SupportFunction};
 use hypertide_sql::pg_types::{
     catalog::{CastContext, CastMethod, Procedure, ProcedureKind, catalog, format_type},
     pg_type::{Oid, PgType},
@@ -17,10 +17,11 @@ use super::{
 use crate::{
     row_source::SystemTableContext,
     typed_row::{signed, typed_row},
+    user_routines::{routine_oid, type_oid},
 };
 
 /// OID of the language `internal`, in which all built-in functions are written.
-const INTERNAL: i64 = 12;
+pub(super) const INTERNAL: i64 = 12;
 /// OID of the type `internal`, which the states of all aggregates have.
 const INTERNAL_TYPE: i64 = 2281;
 /// OID of the first cast. As in PostgreSQL, casts have no fixed OIDs.
@@ -76,24 +77,24 @@ typed_row! {
         aggfnoid: RegProc,
         aggkind: Char,
         aggnumdirectargs: Int2,
-        aggtransfn: RegProc = 0,
-        aggfinalfn: RegProc = 0,
-        aggcombinefn: RegProc = 0,
+        aggtransfn: RegProc,
+        aggfinalfn: RegProc,
+        aggcombinefn: RegProc,
         aggserialfn: RegProc = 0,
         aggdeserialfn: RegProc = 0,
         aggmtransfn: RegProc = 0,
         aggminvtransfn: RegProc = 0,
         aggmfinalfn: RegProc = 0,
-        aggfinalextra: Bool = false,
+        aggfinalextra: Bool,
         aggmfinalextra: Bool = false,
         aggfinalmodify: Char = 'r',
         aggmfinalmodify: Char = 'r',
         aggsortop: Oid = 0,
-        aggtranstype: Oid = INTERNAL_TYPE,
-        aggtransspace: Int4 = 0,
+        aggtranstype: Oid,
+        aggtransspace: Int4,
         aggmtranstype: Oid = 0,
         aggmtransspace: Int4 = 0,
-        agginitval: Option<Text> = None,
+        agginitval: Option<Text>,
         aggminitval: Option<Text> = None,
     }
 }
@@ -215,8 +216,8 @@ fn is_variadic(procedure: &Procedure, at: usize) -> bool {
     procedure.variadic != 0 && at + 1 == procedure.arguments.len()
 }
 
-/// Rows of `pg_aggregate`. The columns for transition functions are 0, since aggregates do not consist of such functions here.
-pub(crate) fn aggregates(_image: &Image) -> Vec<AggregateRow> {
+/// Rows of `pg_aggregate`. Built-in aggregates have no transition functions here.
+pub(crate) fn aggregates(image: &Image) -> Vec<AggregateRow> {
     let all = catalog().all_procedures().iter();
     let row = |procedure: &Procedure| {
         let kind = match procedure.direct_arguments {
@@ -228,9 +229,39 @@ pub(crate) fn aggregates(_image: &Image) -> Vec<AggregateRow> {
             aggfnoid: procedure.oid.into(),
             aggkind: kind,
             aggnumdirectargs: procedure.direct_arguments.map_or(0, signed),
+            aggtransfn: 0,
+            aggfinalfn: 0,
+            aggcombinefn: 0,
+            aggfinalextra: false,
+            aggtranstype: INTERNAL_TYPE,
+            aggtransspace: 0,
+            agginitval: None,
         }
     };
-    all.filter(|procedure| procedure.kind == ProcedureKind::Aggregate).map(row).collect()
+    let own = image.catalog.routines().filter_map(user_aggregate_row);
+    all.filter(|procedure| procedure.kind == ProcedureKind::Aggregate).map(row).chain(own).collect()
+}
+
+fn user_aggregate_row(routine: &Routine) -> Option<AggregateRow> {
+    let own = routine.definition.aggregate.as_ref()?;
+    let oid = |function| {
+        i64::from(match function {
+            SupportFunction::BuiltIn(oid) => oid,
+            SupportFunction::Routine(id) => routine_oid(id),
+        })
+    };
+    Some(AggregateRow {
+        aggfnoid: routine_oid(routine.id).into(),
+        aggkind: 'n',
+        aggnumdirectargs: 0,
+        aggtransfn: oid(own.transition),
+        aggfinalfn: own.finalizer.map_or(0, oid),
+        aggcombinefn: own.combiner.map_or(0, oid),
+        aggfinalextra: own.has_final_extra,
+        aggtranstype: type_oid(own.state).into(),
+        aggtransspace: own.state_bytes.into(),
+        agginitval: own.initial_state.clone(),
+    })
 }
 
 /// Rows of `pg_operator`.

@@ -2,7 +2,9 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{CheckTiming, ReferentialAction, Relation, ReplicaIdentity, Table, TableLink},
+    catalog::{
+        CheckTiming, ReferentialAction, Relation, ReplicaIdentity, Table, TableLink, UserType,
+    },
 };
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::access::SUPERUSER;
@@ -18,6 +20,7 @@ use crate::{
     row_source::SystemTableContext,
     table_ddl::storage_clauses::option_array,
     typed_row::{signed, typed_row},
+    user_types::composite_types,
     views::statistics::relations::estimate_size,
 };
 
@@ -109,7 +112,34 @@ pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
         relhastriggers: false,
         relispopulated: true,
     });
-    relations.chain(indexes).chain(views).collect()
+    let types = composite_types(&image.catalog).map(|own| composite_class(image, own));
+    relations.chain(indexes).chain(views).chain(types).collect()
+}
+
+fn composite_class(image: &Image, own: &UserType) -> ClassRow {
+    ClassRow {
+        oid: oid::of_relation(own.id),
+        relname: own.header.name.clone(),
+        reltype: own.oid(false).into(),
+        relnamespace: oid::of_schema(&own.header.schema),
+        relowner: roles::of_owner(image, &own.header.owner),
+        relacl: None,
+        relam: 0,
+        relfilenode: 0,
+        relhasindex: false,
+        relpersistence: 'p',
+        reloptions: None,
+        relkind: 'c',
+        relpages: 0,
+        reltuples: -1.0,
+        relisshared: false,
+        relhasrules: false,
+        relreplident: 'n',
+        relnatts: signed(own.attributes().len()),
+        relchecks: 0,
+        relhastriggers: false,
+        relispopulated: true,
+    }
 }
 
 fn relation_class(context: &SystemTableContext<'_>, relation: Relation<'_>) -> ClassRow {

@@ -65,13 +65,20 @@ pub(super) fn routine_row(image: &Image, routine: &Routine) -> ProcedureRow {
         proname: header.name.clone(),
         pronamespace: oid::of_schema(&header.schema),
         proowner: roles::of_owner(image, &header.owner),
-        prolang: language_oid(definition.language),
+        prolang: definition
+            .aggregate
+            .as_ref()
+            .map_or(language_oid(definition.language), |_| routines::INTERNAL),
         procost: attributes.cost.as_ref().map_or(DEFAULT_COST, estimate),
         prorows: attributes.rows.as_ref().map_or(rows, estimate),
         provariadic: array
             .and_then(|own| variadic_element(type_oid(own.declared)))
             .map_or(0, i64::from),
-        prokind: if definition.kind == RoutineKind::Function { 'f' } else { 'p' },
+        prokind: match definition.kind {
+            RoutineKind::Function => 'f',
+            RoutineKind::Procedure => 'p',
+            RoutineKind::Aggregate => 'a',
+        },
         prosecdef: attributes.is_security_definer,
         proleakproof: attributes.is_leakproof,
         proisstrict: attributes.is_strict,
@@ -195,6 +202,10 @@ pub(super) fn definition(
     relations: &SessionCatalog,
     values: Values<'_>,
 ) -> Result<Option<String>, Error> {
+    let routine = number(values, 0).and_then(|oid| relations.user_routine(oid));
+    if let Some(Routine { header, .. }) = routine.filter(|own| own.definition.aggregate.is_some()) {
+        return Err(Error::of("42809", format!("\"{}\" is an aggregate function", header.name)));
+    }
     let body = standard_body(relations, values)?;
     describe(
         relations,

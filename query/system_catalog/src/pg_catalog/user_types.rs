@@ -80,6 +80,7 @@ pub(super) fn type_rows(image: &Image, own: &UserType) -> [TypeRow; 2] {
             typowner: roles::of_owner(image, &own.header.owner),
             ..match own.domain() {
                 Some(domain) => domain_row(image, domain, row),
+                None if row.typtype == 'c' => TypeRow { typrelid: oid::of_relation(own.id), ..row },
                 None => row,
             }
         }

@@ -27,6 +27,11 @@
         (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid))
     FROM types t WHERE typtype = 'e'
     UNION ALL
+    SELECT 'types', oid, label, NULL, format('CREATE TYPE %s AS (%s)', name,
+        (SELECT string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum)
+        FROM pg_attribute WHERE attrelid = typrelid AND NOT attisdropped))
+    FROM types WHERE typtype = 'c'
+    UNION ALL
     SELECT 'types', oid, label, NULL,
         format('CREATE DOMAIN %s AS %s %s', name, format_type(typbasetype, typtypmod), CASE WHEN typnotnull THEN 'NOT NULL' END)
     FROM types WHERE typtype = 'd'
@@ -36,6 +41,14 @@
     UNION ALL
     SELECT 'routines', oid, label, NULL, regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE')
     FROM routines WHERE prokind <> 'a'
+    UNION ALL
+    SELECT 'routines', oid, label, NULL, format('CREATE AGGREGATE %s.%I(%s) (%s)', pronamespace::regnamespace, proname,
+        coalesce(nullif(pg_get_function_arguments(oid), ''), '*'),
+        concat_ws(', ', 'SFUNC = ' || aggtransfn, 'STYPE = ' || aggtranstype::regtype, 'SSPACE = ' || aggtransspace,
+            'INITCOND = ' || quote_literal(agginitval), 'FINALFUNC = ' || nullif(aggfinalfn::text, '-'),
+            'FINALFUNC_EXTRA = ' || aggfinalextra, 'COMBINEFUNC = ' || nullif(aggcombinefn::text, '-'),
+            CASE proparallel WHEN 's' THEN 'PARALLEL = safe' WHEN 'r' THEN 'PARALLEL = restricted' END))
+    FROM routines JOIN pg_aggregate ON aggfnoid = oid
     UNION ALL
     SELECT CASE WHEN convalidated THEN 'routines' ELSE 'keys' END, c.oid, format('constraint %I on domain %s', conname, name), label,
         format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', name, conname, pg_get_constraintdef(c.oid))

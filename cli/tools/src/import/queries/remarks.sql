@@ -1,7 +1,8 @@
 -- Objects and properties for which there is no step: whether the object is left out, its label, and the reason.
-SELECT true, label, 'only enums and domains are supported' FROM types WHERE typtype NOT IN ('e', 'd')
+SELECT true, label, 'only enums, domains and composite types are supported' FROM types WHERE typtype NOT IN ('e', 'd', 'c')
 UNION ALL
-SELECT true, label, 'aggregates cannot be created' FROM routines WHERE prokind = 'a'
+SELECT false, label, 'it loses its moving mode and its sort operator, which only affect its speed'
+FROM routines JOIN pg_aggregate ON aggfnoid = oid WHERE aggmtransfn <> 0 OR aggsortop <> 0
 UNION ALL
 SELECT true, label, 'its rows are on another server' FROM relations WHERE relkind = 'f'
 UNION ALL

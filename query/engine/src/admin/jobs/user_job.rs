@@ -179,7 +179,7 @@ pub(super) fn find_routine(
 /// Returns the statement that calls a routine with the text of its arguments.
 pub(super) fn call_statement(routine: &Routine, arguments: &str) -> String {
     let verb = match routine.definition.kind {
-        RoutineKind::Function => "SELECT",
+        RoutineKind::Function | RoutineKind::Aggregate => "SELECT",
         RoutineKind::Procedure => "CALL",
     };
     format!("{verb} {}({arguments})", routine_name(routine))

@@ -1,5 +1,6 @@
 //! CREATE TYPE, ALTER TYPE, COMMENT ON TYPE and DROP TYPE, and the same for domains.
 
+mod composite;
 mod dependents;
 pub(in crate::ddl) mod domain;
 
@@ -42,6 +43,10 @@ pub(super) async fn run(
     match statement {
         TypeStatement::CreateEnum { name, labels, if_not_exists } => {
             create_enum(session, frame, type_header(frame, name)?, labels, *if_not_exists).await
+        }
+        TypeStatement::CreateComposite { name, attributes, if_not_exists } => {
+            composite::create(session, frame, type_header(frame, name)?, attributes, *if_not_exists)
+                .await
         }
         TypeStatement::CreateDomain(create) => {
             domain::create(session, frame, type_header(frame, &create.name)?, create).await
@@ -90,7 +95,8 @@ async fn create_enum(
     if let Some(old) = frame.user_types().find(Some(&header.schema), &header.name) {
         let error = Error::from(Reject::TypeExists(header.name));
         if if_not_exists
-            && (old.domain().is_some() || old.labels().iter().map(|label| &label.text).ne(texts))
+            && (!matches!(old.kind, TypeKind::Enum(_))
+                || old.labels().iter().map(|label| &label.text).ne(texts))
         {
             return Err(error.with_detail("It has other labels."));
         }
@@ -125,7 +131,9 @@ async fn alter(
             session.ddl_fences.is_in_block = true;
             return Box::pin(domain::alter(session, frame, own, action)).await;
         }
-        TypeAction::AddValue { .. } | TypeAction::RenameValue(..) if own.domain().is_some() => {
+        TypeAction::AddValue { .. } | TypeAction::RenameValue(..)
+            if !matches!(own.kind, TypeKind::Enum(_)) =>
+        {
             return Err(Error::of("42809", format_args!("{name} is not an enum")));
         }
         TypeAction::AddValue { label, if_not_exists, neighbour, is_after } => {

@@ -95,6 +95,7 @@ pub(super) async fn define_body(
         add_sequences(frame, &parse_expression(default)?, &mut routine.sources);
     }
     if !is_restored
+        && definition.aggregate.is_none()
         && (definition.has_standard_body || session.settings.on("check_function_bodies"))
     {
         if definition.has_standard_body {

@@ -15,6 +15,7 @@ use hypertide_sql::{
 };
 use hypertide_system_catalog::user_routines::type_oid;
 
+use super::aggregate::define_aggregate;
 use crate::{
     Session, routines::effects::name_reach::names_in, session::Frame,
     statements::role::stored_setting,
@@ -37,7 +38,8 @@ pub(super) fn define(
     frame: &Frame,
     new: &CreateRoutine,
 ) -> Result<RoutineDefinition, Error> {
-    let implied = new.standard_body.as_ref().map(|_| "sql");
+    let implied =
+        new.standard_body.as_ref().map(|_| "sql").or(new.aggregate.as_ref().map(|_| "plpgsql"));
     let language = find_language(
         new.language.as_deref().or(implied).ok_or_else(|| invalid("no language specified"))?,
     )?;
@@ -64,15 +66,22 @@ pub(super) fn define(
         }
         parameters.push(parameter);
     }
-    let mut definition = RoutineDefinition {
-        kind: new.kind,
-        result: result_type(frame, new, &parameters)?,
-        returns_set: matches!(new.result, Some(WrittenResult::Set(_) | WrittenResult::Table(_))),
-        parameters,
-        language,
-        body: body_text(new, language)?.to_owned(),
-        has_standard_body: new.standard_body.is_some(),
-        attributes: RoutineAttributes::default(),
+    let mut definition = match &new.aggregate {
+        Some(options) => define_aggregate(frame, parameters, options)?,
+        None => RoutineDefinition {
+            kind: new.kind,
+            result: result_type(frame, new, &parameters)?,
+            returns_set: matches!(
+                new.result,
+                Some(WrittenResult::Set(_) | WrittenResult::Table(_))
+            ),
+            parameters,
+            language,
+            body: body_text(new, language)?.to_owned(),
+            has_standard_body: new.standard_body.is_some(),
+            attributes: RoutineAttributes::default(),
+            aggregate: None,
+        },
     };
     definition.attributes = with_clauses(session, frame, &definition, &new.attributes)?;
     check_types(frame, &definition)?;
@@ -142,7 +151,7 @@ fn result_type(
 ) -> Result<RoutineType, Error> {
     let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
     let implied = match (new.kind, outputs.as_slice()) {
-        (RoutineKind::Function, []) => None,
+        (RoutineKind::Function | RoutineKind::Aggregate, []) => None,
         (RoutineKind::Function, [only]) => Some(only.declared),
         (RoutineKind::Procedure, []) => Some(RoutineType::VOID),
         _ if outputs.iter().any(|own| own.declared == RoutineType::RECORD) => {

@@ -202,6 +202,11 @@ pub(super) async fn drop_routines(
     for (_, object) in others {
         object.run_drop(session).await?;
     }
+    // Aggregates go before their functions.
+    let image = session.snapshot().await?.image;
+    ids.sort_by_key(|id| {
+        image.catalog.routine(*id).is_some_and(|own| own.definition.aggregate.is_none())
+    });
     for id in ids {
         let image = session.snapshot().await?.image;
         let jobs = image.catalog.job_dependents(id).into_iter().map(|(_, command)| command);
@@ -263,7 +268,10 @@ async fn dependent_places(
     let places = calling.map(|(text, _)| (text.place, text.relation)).chain(
         triggers.map(|(table, trigger)| (TextPlace::Trigger(trigger.name.clone()), table.id)),
     );
+    let aggregates =
+        catalog.aggregates_calling(routine.id).map(|own| (TextPlace::RoutineBody, own.id));
     Ok(places
+        .chain(aggregates)
         .map(|(place, id)| ((place.clone(), id), DependentObject::of_place(catalog, id, &place)))
         .collect())
 }

@@ -1,6 +1,6 @@
 //! Reads and sets variables, and converts values to their types.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use arrow::{
     array::{ArrayRef, AsArray as _, ListArray, new_null_array},
@@ -12,18 +12,17 @@ use hypertide_meta::catalog::Relation;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::lost_domain_warning,
+    functions::io::composite::to_records,
     parser::plpgsql::tree::{Sql, VariableId, VariablePath},
     pg_types::{
         catalog::{catalog, format_type},
+        composite::split_row,
         pg_type::PgType,
     },
 };
 use hypertide_system_catalog::columns::{column_domains, find_domain_table};
 
-use super::{
-    DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, expressions::NodeInputs,
-    row_text::split_row,
-};
+use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, expressions::NodeInputs};
 use crate::dml::row_rules::is_refusal_by_domain;
 use crate::session::routines::{
     lock,
@@ -46,11 +45,14 @@ impl Interpreter<'_> {
         &self.values.get(id).expect("each variable has a value").0
     }
 
-    pub(super) fn read(&self, path: &VariablePath) -> Result<&RoutineValue, Error> {
+    pub(super) fn read(&self, path: &VariablePath) -> Result<Cow<'_, RoutineValue>, Error> {
         let value = self.value_of(path.variable);
-        let Some(field) = &path.field else { return Ok(value) };
+        let Some(field) = &path.field else { return Ok(Cow::Borrowed(value)) };
         let name = &self.declaration(path.variable).name;
         match value {
+            RoutineValue::Scalar(own, value) if own.is_composite() => {
+                self.read_attribute(*own, value, field).map(Cow::Owned)
+            }
             RoutineValue::Scalar(..) => {
                 Err(Error::of("42P01", format_args!("variable \"{name}\" has no fields")))
             }
@@ -60,7 +62,7 @@ impl Interpreter<'_> {
             RoutineValue::Record(record) => {
                 let found =
                     record.fields.iter().find(|(own, _)| own == field).map(|(_, value)| value);
-                found.ok_or_else(|| {
+                found.map(Cow::Borrowed).ok_or_else(|| {
                     Error::of("42703", format_args!("record \"{name}\" has no field \"{field}\""))
                 })
             }
@@ -125,6 +127,9 @@ impl Interpreter<'_> {
             return self.assign_variable(target.variable, value).await;
         };
         let mut pg_type = self.read(target)?.pg_type();
+        if self.value_of(target.variable).pg_type().is_composite() {
+            return Box::pin(self.assign_attribute(target.variable, field, value)).await;
+        }
         if let VariableType::Row(columns) = self.type_of(target.variable) {
             pg_type = columns
                 .iter()
@@ -191,7 +196,8 @@ impl Interpreter<'_> {
         row: RecordValue,
     ) -> Result<(), Error> {
         if let [only @ VariablePath { variable, field: None }] = targets
-            && matches!(self.type_of(*variable), VariableType::Record | VariableType::Row(_))
+            && (matches!(self.type_of(*variable), VariableType::Record | VariableType::Row(_))
+                || self.value_of(*variable).pg_type().is_composite())
         {
             return self.assign(only, RoutineValue::Record(row)).await;
         }
@@ -210,7 +216,7 @@ impl Interpreter<'_> {
         subscript: &Sql,
         value: &Sql,
     ) -> Result<(), Error> {
-        let array = self.read(target)?.clone();
+        let array = self.read(target)?.into_owned();
         let element_type =
             catalog().element_of(array.pg_type()).ok_or_else(|| match array.pg_type() {
                 PgType::JSONB => Error::unsupported("an assignment to an element of jsonb"),
@@ -276,7 +282,7 @@ impl Interpreter<'_> {
             VariableType::Row(columns) => columns,
         };
         let given: Vec<_> = match value.pg_type() {
-            PgType::RECORD => {
+            own if own == PgType::RECORD || own.is_composite() => {
                 as_record(value)?.fields.into_iter().map(|(_, field)| field).collect()
             }
             _ => {
@@ -316,6 +322,9 @@ impl Interpreter<'_> {
             // A domain may refuse NULL.
             value if value.is_null() && target.enum_id().is_none() => {
                 Ok(RoutineValue::null(target))
+            }
+            row @ RoutineValue::Record(_) if target.is_composite() && !row.is_null() => {
+                Box::pin(self.convert_to_composite(row, target)).await
             }
             value => Box::pin(self.run_conversion(value, target)).await,
         }
@@ -364,6 +373,9 @@ pub(super) fn as_record(value: RoutineValue) -> Result<RecordValue, Error> {
     match value {
         RoutineValue::Record(record) => Ok(record),
         value if value.is_null() => Ok(RecordValue::new(Vec::new(), true)),
+        RoutineValue::Scalar(own, value) if own.is_composite() => {
+            as_record(RoutineValue::of_row(PgType::RECORD, &to_records(&value)?, 0)?)
+        }
         RoutineValue::Scalar(PgType::TEXT, _) => {
             Err(Error::of("0A000", "input of anonymous composite types is not implemented"))
         }

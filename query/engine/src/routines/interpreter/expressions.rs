@@ -72,7 +72,7 @@ impl Interpreter<'_> {
         sql: &Sql,
     ) -> Result<Option<RoutineValue>, Error> {
         if let (true, [input]) = (sql.is_only_input, sql.inputs.as_slice()) {
-            return self.read(input).cloned().map(Some);
+            return self.read(input).map(|value| Some(value.into_owned()));
         }
         let (prepared, parameters) = self.prepare(sql)?;
         let Some(simple) = self.simple_form(&prepared).await? else { return Ok(None) };
@@ -114,7 +114,7 @@ impl Interpreter<'_> {
     pub(super) fn prepare(&self, sql: &Sql) -> Result<(Arc<PreparedSql>, Vec<ArrayRef>), Error> {
         let mut parameters = ParameterValues::default();
         let shapes = sql.inputs.iter().map(|input| match self.read(input) {
-            Ok(value) => parameters.add(value),
+            Ok(value) => parameters.add(&value),
             Err(error) => VariableShape::Missing(Box::new(error.into_inner())),
         });
         let shapes: Vec<_> = shapes.collect();

@@ -188,7 +188,10 @@ impl Interpreter<'_> {
             Some(into) => {
                 let selected = self.select_into(reply, into, is_change).await;
                 let inputs = sql.inputs.iter().filter_map(|input| {
-                    Some((self.declaration(input.variable).name.clone(), self.read(input).ok()?))
+                    Some((
+                        self.declaration(input.variable).name.clone(),
+                        self.read(input).ok()?.into_owned(),
+                    ))
                 });
                 selected.map_err(|error| self.with_parameters(error, inputs))?
             }

@@ -82,8 +82,10 @@ impl Interpreter<'_> {
     async fn convert_result(&mut self, value: RoutineValue) -> Result<RoutineValue, Error> {
         let code = &self.routine.code;
         match (&value, &code.result) {
-            (RoutineValue::Record(row), CodeResult::Row(_))
-                if !row.is_null && code.language == CodeLanguage::Plpgsql =>
+            (RoutineValue::Record(row), result)
+                if (matches!(result, CodeResult::Row(_)) || composite_result(code).is_some())
+                    && !row.is_null
+                    && code.language == CodeLanguage::Plpgsql =>
             {
                 let found: Vec<_> = row.fields.iter().map(|(_, value)| value.pg_type()).collect();
                 self.check_returned(
@@ -92,7 +94,7 @@ impl Interpreter<'_> {
                 )?;
             }
             (RoutineValue::Scalar(..), CodeResult::Row(_) | CodeResult::Trigger)
-                if !value.is_null() =>
+                if !value.is_null() && !value.pg_type().is_composite() =>
             {
                 return Err(Error::of(
                     DATATYPE_MISMATCH,
@@ -119,10 +121,11 @@ impl Interpreter<'_> {
     }
 
     fn check_returned(&self, found: &[PgType], message: &str) -> Result<(), Error> {
-        let wanted: Vec<_> = result_columns(&self.routine.code)
-            .into_iter()
-            .map(|own| self.session.base_type(own))
-            .collect();
+        let wanted = match composite_result(&self.routine.code) {
+            Some(own) => self.attributes_of(own)?.into_iter().map(|(_, own)| own).collect(),
+            None => result_columns(&self.routine.code),
+        };
+        let wanted: Vec<_> = wanted.into_iter().map(|own| self.session.base_type(own)).collect();
         check_columns(found, &wanted, message).map_err(|error| self.session.name_types_in(error))
     }
 
@@ -321,7 +324,9 @@ fn result_columns(code: &RoutineCode) -> Vec<PgType> {
 
 /// Returns the result that a row of a query stands for: its only column, or the row itself.
 fn value_of_row(code: &RoutineCode, mut row: RecordValue) -> Result<RoutineValue, Error> {
-    let wants_row = matches!(code.result, CodeResult::Row(_) | CodeResult::Value(PgType::RECORD));
+    let wants_row = matches!(code.result, CodeResult::Row(_) | CodeResult::Value(PgType::RECORD))
+        || composite_result(code)
+            .is_some_and(|own| row.fields.iter().all(|(_, field)| field.pg_type() != own));
     let value = match row.fields.as_slice() {
         [(_, only)] if !wants_row || (only.pg_type() == PgType::RECORD && !code.is_procedure) => {
             row.fields.remove(0).1
@@ -341,4 +346,9 @@ fn value_of_row(code: &RoutineCode, mut row: RecordValue) -> Result<RoutineValue
 
 fn mismatch_in_sql(code: &RoutineCode) -> Error {
     Error::of("42P13", format_args!("return type mismatch in function {}", code.signature))
+}
+
+fn composite_result(code: &RoutineCode) -> Option<PgType> {
+    let CodeResult::Value(own) = code.result else { return None };
+    own.is_composite().then_some(own)
 }

@@ -7,7 +7,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use futures::TryStreamExt as _;
 use hypertide_distributed::Snapshot;
 use hypertide_runtime::Error;
-use hypertide_sql::pg_types::pg_type::PgType;
+use hypertide_sql::{functions::io::enum_labels::to_keys, pg_types::pg_type::PgType};
 
 use super::{CursorKey, FetchDirection};
 use crate::{
@@ -122,7 +122,7 @@ impl CursorKey {
         let mut stored = Vec::with_capacity(returned.len());
         for (column, value) in self.identity.columns.iter().zip(returned) {
             let labels = frame.user_types().enum_definition(PgType::of_column(column.column_type));
-            let value = labels.map_or(Ok(Arc::clone(value)), |labels| labels.to_keys(value))?;
+            let value = labels.map_or(Ok(Arc::clone(value)), |labels| to_keys(&labels, value))?;
             stored.push(in_column_type(&value, column, frame.zone)?);
         }
         Ok(stored)

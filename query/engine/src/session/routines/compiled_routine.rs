@@ -92,7 +92,7 @@ impl CompiledRoutine {
             variables: variables
                 .map(|(names, own)| GivenVariable {
                     names,
-                    is_record: !matches!(own, VariableType::Scalar(_)),
+                    is_record: !matches!(own, VariableType::Scalar(own) if !own.is_composite()),
                 })
                 .collect(),
             returns: match code.result {

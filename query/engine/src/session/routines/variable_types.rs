@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::Relation;
+use hypertide_meta::catalog::{Relation, UserType};
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::bind_query,
@@ -85,6 +85,11 @@ async fn resolve_type(
             match (earlier.get(*variable).expect("it is declared before"), field) {
                 (own, None) => Ok(own.clone()),
                 (VariableType::Row(columns), Some(field)) => of_column(columns, field),
+                (VariableType::Scalar(own), Some(field))
+                    if let Some(found) = frame.user_types().of_oid(*own) =>
+                {
+                    of_column(&attribute_fields(found), field)
+                }
                 (_, Some(_)) => Err(Error::unsupported("%TYPE of a record's field")),
             }
         }
@@ -112,7 +117,7 @@ async fn resolve_name(
             Ok(VariableType::Row(columns_of(frame, &names).await.map_err(|_| error)?.into()))
         }
         (Err(_), _) if frame.user_types().names_relation(written) => {
-            Err(Error::unsupported("an array of a composite type"))
+            Err(Error::unsupported("an array of a relation's row type"))
         }
         (Err(error), _) => Err(error),
     }
@@ -127,6 +132,12 @@ async fn columns_of(frame: &Frame, names: &[String]) -> Result<Vec<(String, PgTy
         name,
         &frame.path,
     );
+    if found.is_err()
+        && let Some(own) = frame.user_types().find(schemas.last().map(String::as_str), name)
+        && !own.attributes().is_empty()
+    {
+        return Ok(attribute_fields(own));
+    }
     if let Ok(Relation::Table(table)) = found {
         return Ok(table
             .columns
@@ -144,4 +155,12 @@ async fn columns_of(frame: &Frame, names: &[String]) -> Result<Vec<(String, PgTy
         Ok(bind_query(query, schema, environment)?)
     });
     Ok(bound.await?.output.into_iter().map(|column| (column.name, column.pg_type)).collect())
+}
+
+/// Returns the attributes of a composite type as the fields of a row.
+pub(crate) fn attribute_fields(own: &UserType) -> Vec<(String, PgType)> {
+    own.attributes()
+        .iter()
+        .map(|own| (own.name.clone(), PgType::of_column(own.column_type)))
+        .collect()
 }

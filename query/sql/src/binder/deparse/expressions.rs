@@ -256,6 +256,7 @@ impl TextPrinter<'_> {
         // In a cast, `character` would mean one character.
         match catalog().element_of(pg_type) {
             Some(PgType::BPCHAR) => "bpchar[]".to_owned(),
+            _ if pg_type == PgType::BIT => "\"bit\"".to_owned(),
             _ if pg_type == PgType::BPCHAR => "bpchar".to_owned(),
             _ => (self.names.of_type)(pg_type),
         }
@@ -265,6 +266,9 @@ impl TextPrinter<'_> {
         match literal {
             Value::Null if is_pseudo(target) => Some(Atom.with("NULL".to_owned())),
             Value::Null => Some(Atom.with(format!("NULL::{}", self.type_name(target)))),
+            Value::SingleQuotedByteStringLiteral(digits) if target == PgType::BIT => {
+                self.write_constant(digits, target)
+            }
             _ => self.write_constant(text_of(literal)?, target),
         }
     }

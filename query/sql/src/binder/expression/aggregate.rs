@@ -14,7 +14,7 @@ use crate::{
         tree::{AggregateCall, ColumnId, ProcedureRef, Scalar, SortKey},
     },
     pg_types::{
-        catalog::{CastContext, ResolvedCall, common_type},
+        catalog::{CastContext, ResolvedCall, ResolvedFunction, common_type, resolve_function},
         pg_type::{Oid, PgType},
     },
 };
@@ -76,6 +76,61 @@ impl Binder<'_> {
         };
         let level = self.aggregate_level(&aggregate, syntax)?;
         self.inherit_order(&mut aggregate, level);
+        Ok((self.add_aggregate(aggregate, level, syntax), level))
+    }
+
+    /// Returns the array of the values that `row` has in a group or a frame, for a user's aggregate with these arguments.
+    pub(in crate::binder) fn collect_rows(
+        &mut self,
+        syntax: &CallSyntax<'_>,
+        row: Operand,
+        arguments: &[Scalar],
+        uses: usize,
+    ) -> Bound<Operand> {
+        let ResolvedFunction::Call(call) =
+            resolve_function("array_agg", &[row.pg_type()], &[], false)?
+        else {
+            unreachable!("no type has this name")
+        };
+        if arguments.is_empty() && !syntax.has_star {
+            return Err(missing_star(&syntax.name));
+        }
+        check_aggregate(syntax, &call)?;
+        if syntax.over.is_some() {
+            return self.bind_window_call(syntax, &call, vec![row]);
+        }
+        let mut order = self.bind_sort_keys(syntax.order)?;
+        if syntax.is_distinct {
+            arguments.iter().try_for_each(|own| self.check_equality(own.pg_type))?;
+            order_by_arguments(&mut order, arguments, arguments, syntax)?;
+            order.extend(arguments.iter().map(|own| SortKey {
+                expression: self.copy_scalar(own),
+                descending: false,
+                nulls_first: false,
+            }));
+        }
+        let mut aggregate = AggregateCall {
+            procedure: ProcedureRef(call.procedure),
+            arguments: vec![row.scalar],
+            distinct: syntax.is_distinct,
+            order,
+            filter: self.bind_filter(syntax.filter)?,
+            pg_type: call.result,
+        };
+        let level = self.aggregate_level(&aggregate, syntax)?;
+        self.inherit_order(&mut aggregate, level);
+        self.forget_uses(uses, level);
+        Ok(self.add_aggregate(aggregate, level, syntax))
+    }
+
+    /// Adds a call to the query with the number `level`, unless that has an equal one.
+    fn add_aggregate(
+        &mut self,
+        aggregate: AggregateCall,
+        level: usize,
+        syntax: &CallSyntax<'_>,
+    ) -> Operand {
+        let pg_type = aggregate.pg_type;
         let known = self.levels.get(level).and_then(|level| {
             let same = |(_, other): &&(_, AggregateCall)| *other == aggregate;
             level.aggregates.iter().find(same).map(|(id, _)| *id)
@@ -92,7 +147,7 @@ impl Binder<'_> {
                 id
             }
         };
-        Ok((Operand::column(id, call.result, syntax.start), level))
+        Operand::column(id, pg_type, syntax.start)
     }
 
     /// Gives an aggregate whose result depends on the order of its rows the order of the FROM clause.
@@ -214,9 +269,7 @@ fn check_aggregate(syntax: &CallSyntax<'_>, call: &ResolvedCall) -> Bound<()> {
         return Err(Error::of("42601", message).into());
     }
     if call.procedure.arguments.is_empty() && !syntax.has_star {
-        return refused(format!(
-            "{name}(*) must be used to call a parameterless aggregate function"
-        ));
+        return Err(missing_star(name));
     }
     Ok(())
 }
@@ -266,4 +319,9 @@ fn wrong_row(call: &ResolvedCall, operands: &[Operand], keys: &[SortKey]) -> Err
     Error::of("42883", message).with_hint(format_args!(
         "To use the hypothetical-set aggregate {name}, the number of hypothetical direct arguments (here {direct}) must match the number of ordering columns (here {keys})."
     ))
+}
+
+fn missing_star(name: &str) -> BindError {
+    let message = format!("{name}(*) must be used to call a parameterless aggregate function");
+    Error::of("42809", message).into()
 }

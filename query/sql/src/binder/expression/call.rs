@@ -132,6 +132,11 @@ impl Binder<'_> {
         let syntax = search.syntax_of(function, &parts)?;
         let mut operands = self.bind_operands(&syntax).at(start)?;
         match self.resolve_routine(&search, &syntax, &mut operands).at(start)? {
+            Some(call) if call.instance.routine.definition.aggregate.is_some() => {
+                Ok(NamedCall::BuiltIn(CallValue::One(
+                    self.call_aggregate(call, &syntax, uses).at(start)?,
+                )))
+            }
             Some(call) => Ok(NamedCall::Routine(Box::new(call))),
             None => self.bind_call(&syntax, operands, uses).at(start).map(NamedCall::BuiltIn),
         }

@@ -87,7 +87,9 @@ impl Binder<'_> {
         target: PgType,
         context: CastContext,
     ) -> Bound<Option<Operand>> {
-        let mut operand = self.finish_row(operand)?;
+        // The literals of a row constructor take the types of the attributes.
+        let mut operand =
+            if self.base_type(target).is_composite() { operand } else { self.finish_row(operand)? };
         let is_text = matches!(PgType::of(operand.pg_type().oid), PgType::TEXT | PgType::VARCHAR)
             && context == CastContext::Explicit;
         if target == PgType::REGCLASS_ARRAY && (is_text || operand.unknown_text().is_some()) {
@@ -113,6 +115,18 @@ impl Binder<'_> {
         }
         let converted = if source.oid == target.oid {
             operand
+        } else if source.holds_composites() || target.holds_composites() {
+            return self.convert_composite(operand, target, context);
+        } else if target.oid == PgType::BIT.oid
+            && matches!(source, PgType::INT4 | PgType::INT8)
+            && context == CastContext::Explicit
+        {
+            let bits = self.call_named(
+                "bit",
+                vec![operand, Operand::integer(target.modifier, start)],
+                start,
+            )?;
+            Operand::new(bits.scalar.kind, target, start)
         } else if source.enum_id().or(target.enum_id()).is_some() {
             return self.convert_enum(operand, target, context);
         } else if source == PgType::REGCLASS_ARRAY
@@ -129,6 +143,11 @@ impl Binder<'_> {
             external(function, operand)
         } else {
             let Some(method) = cast_method(source, target, context) else { return Ok(None) };
+            if catalog().element_of(target).is_some_and(|own| own.oid == PgType::BIT.oid)
+                && matches!(source, PgType::INT4_ARRAY | PgType::INT8_ARRAY)
+            {
+                return Err(Error::unsupported("a cast of an array of integers to bit[]").into());
+            }
             if matches!(method, CastMethod::Text) {
                 self.warn_of_numbered_elements(source);
             }

@@ -17,6 +17,7 @@ use crate::{
     pg_types::{
         catalog::{CastContext, ResolvedCall, catalog, common_type, resolve_operator},
         pg_type::{Oid, PgType},
+        range::RangeType,
     },
 };
 
@@ -44,6 +45,8 @@ const ORDERED: &[Oid] = &[
     PgType::TIMETZ.oid,
     PgType::INTERVAL.oid,
     PgType::NUMERIC.oid,
+    PgType::BIT.oid,
+    PgType::VARBIT.oid,
     PgType::UUID.oid,
     PgType::JSONB.oid,
     PgType::RECORD.oid,
@@ -65,6 +68,7 @@ const ORDERED: &[Oid] = &[
 pub(in crate::binder) fn is_ordered(pg_type: PgType) -> bool {
     ORDERED.contains(&pg_type.oid)
         || pg_type.enum_id().is_some()
+        || RangeType::of(pg_type).is_some()
         || WIDENING.iter().any(|types| types.contains(&pg_type.oid))
         || catalog().element_of(pg_type).is_some_and(is_ordered)
 }

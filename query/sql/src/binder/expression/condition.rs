@@ -35,6 +35,9 @@ impl Binder<'_> {
         let start = operand.start;
         let operand = match operand.unknown_text() {
             Some(_) => self.known(operand)?,
+            None if operand.pg_type().is_composite() => {
+                self.cast(operand, PgType::RECORD, CastContext::Implicit)?
+            }
             None => operand,
         };
         Ok(Operand::boolean(test(Box::new(operand.scalar)), start))

@@ -14,7 +14,7 @@ use crate::{
     },
     functions::{
         find_function,
-        io::enum_labels::{ENUM_IN, ENUM_OUT, reads_labels},
+        io::enum_labels::{ENUM_IN, ENUM_OUT, reads_labels, to_keys},
     },
     pg_types::{
         catalog::{
@@ -95,7 +95,7 @@ impl Binder<'_> {
         if pg_type.enum_id().is_none() {
             return Ok(value);
         }
-        let keys = definition_of(pg_type, self.schema)?.to_keys(&value.to_array()?)?;
+        let keys = to_keys(&definition_of(pg_type, self.schema)?, &value.to_array()?)?;
         Ok(ScalarValue::try_from_array(&keys, 0)?)
     }
 
@@ -196,7 +196,7 @@ impl Binder<'_> {
         }
     }
 
-    fn read_labels(&self, labels: Operand, target: PgType) -> Bound<Operand> {
+    pub(super) fn read_labels(&self, labels: Operand, target: PgType) -> Bound<Operand> {
         let arguments = vec![labels.scalar, constant_of(&[definition_of(target, self.schema)?])];
         Ok(Operand::new(ScalarKind::Call(ProcedureRef(&ENUM_IN), arguments), target, labels.start))
     }
@@ -250,6 +250,9 @@ fn writes_texts(procedure: &Procedure) -> bool {
 }
 
 fn label_type(pg_type: PgType) -> PgType {
+    if pg_type.holds_composites() {
+        return pg_type;
+    }
     catalog().element_of(pg_type).map_or(PgType::TEXT, |_| PgType::TEXT_ARRAY)
 }
 

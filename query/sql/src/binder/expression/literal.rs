@@ -2,7 +2,7 @@
 
 use datafusion::common::ScalarValue;
 use sqlparser::{
-    ast::{DateTimeField, Expr, Interval, TypedString, Value, ValueWithSpan},
+    ast::{DataType as SqlType, DateTimeField, Expr, Interval, TypedString, Value, ValueWithSpan},
     tokenizer::Location,
 };
 
@@ -45,9 +45,16 @@ impl Binder<'_> {
             Value::NationalStringLiteral(text) => {
                 self.cast(Operand::text(text, start), PgType::BPCHAR, CastContext::Explicit)
             }
-            Value::SingleQuotedByteStringLiteral(_) | Value::HexStringLiteral(_) => {
-                Err(BindError::new(start, Error::unsupported("a bit string")))
-            }
+            Value::SingleQuotedByteStringLiteral(digits) => self.cast(
+                Operand::text(format!("b{digits}"), start),
+                PgType::BIT,
+                CastContext::Explicit,
+            ),
+            Value::HexStringLiteral(digits) => self.cast(
+                Operand::text(format!("x{digits}"), start),
+                PgType::BIT,
+                CastContext::Explicit,
+            ),
             other => match text_of(other) {
                 Some(text) => Ok(Operand::text(text, start)),
                 None => Err(syntax_error(other)).at(start),
@@ -100,7 +107,10 @@ impl Binder<'_> {
         refuse(*uses_odbc_syntax, "{")?;
         let start = value.span.start;
         let Some(text) = text_of(&value.value) else { return Err(syntax_error(value)).at(start) };
-        let target = self.find_type(data_type).at(start)?;
+        let target = match data_type {
+            SqlType::Bit(None) => PgType::BIT,
+            _ => self.find_type(data_type).at(start)?,
+        };
         self.cast(Operand::text(text, start), target, CastContext::Explicit)
     }
 

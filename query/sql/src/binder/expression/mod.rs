@@ -5,6 +5,7 @@ mod array;
 mod call;
 mod cast;
 mod comparison;
+mod composite;
 mod condition;
 pub(super) mod domains;
 pub(super) mod enums;

@@ -155,7 +155,10 @@ impl Binder<'_> {
         left: Operand,
         right: Operand,
     ) -> Bound<(Scalar, Scalar)> {
-        let mut cast = |operand, at: usize| -> Bound<Scalar> {
+        let mut cast = |operand: Operand, at: usize| -> Bound<Scalar> {
+            if compared.is_composite() && operand.pg_type() == PgType::RECORD {
+                return Ok(self.convert_compared_row(operand, compared)?.scalar);
+            }
             let argument = call.arguments.get(at).copied().unwrap_or(compared);
             let operand = self.cast(operand, argument, CastContext::Implicit)?;
             Ok(self.cast(operand, compared, CastContext::Implicit)?.scalar)

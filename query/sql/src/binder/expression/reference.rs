@@ -5,7 +5,7 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::cast::title;
+use super::{cast::title, composite::attribute_at};
 use crate::{
     Error,
     binder::{
@@ -14,8 +14,9 @@ use crate::{
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         scope::{ScopeColumn, ScopeTable, missing_table},
         similar_names::missing_column,
-        tree::{Cast, Scalar, ScalarKind, SubqueryKind},
+        tree::{Cast, ProcedureRef, Scalar, ScalarKind, SubqueryKind},
     },
+    functions::io::composite::COMPOSITE_VALUE,
     parser::fold,
     pg_types::pg_type::PgType,
 };
@@ -191,6 +192,19 @@ impl Binder<'_> {
         if let ([value], true) = (table.columns.as_slice(), table.is_value) {
             return self.use_column(value, start);
         }
+        if let Some((name, pg_type)) =
+            table.columns.first().and_then(|first| self.facts(first.id).composite.clone())
+            && name == table.name
+            && self
+                .attributes_of(pg_type)
+                .iter()
+                .map(|(_, own)| *own)
+                .eq(table.columns.iter().map(|own| own.pg_type))
+        {
+            let values = table.columns.iter().map(|column| self.use_column(column, start).scalar);
+            let kind = ScalarKind::Call(ProcedureRef(&COMPOSITE_VALUE), values.collect());
+            return where_present(table, Operand::new(kind, pg_type, start));
+        }
         let aliases = table.columns.iter().map(|column| column.name.clone());
         self.field_aliases.extend(aliases.zip(table.field_names.iter().cloned()));
         let fields = table.columns.iter().enumerate().map(|(at, column)| {
@@ -297,7 +311,7 @@ impl Binder<'_> {
     /// Returns the field of a record.
     pub(in crate::binder) fn field(&mut self, record: Operand, name: &str) -> Bound<Operand> {
         let start = record.start;
-        if record.pg_type() != PgType::RECORD {
+        if record.pg_type() != PgType::RECORD && !record.pg_type().is_composite() {
             let pg_type = title(record.pg_type());
             let message = format_args!(
                 "column notation .{name} applied to type {pg_type}, which is not a composite type"
@@ -312,6 +326,9 @@ impl Binder<'_> {
         let Some(at) = names.find_map(position) else {
             let message = match self.table_of(&record) {
                 Some(table) => format!("column {table}.{name} does not exist"),
+                None if record.pg_type().is_composite() => {
+                    format!("column \"{name}\" not found in data type {}", title(record.pg_type()))
+                }
                 None => format!("could not identify column \"{name}\" in record data type"),
             };
             return Err(BindError::new(start, Error::of("42703", message)));
@@ -375,6 +392,7 @@ impl Binder<'_> {
         let pg_type = self.fields_of(&record.scalar).get(at).map(|(_, pg_type)| *pg_type);
         let pg_type = pg_type.unwrap_or(PgType::TEXT);
         let kind = match record.scalar.kind {
+            _ if record.pg_type().is_composite() => attribute_at(record.scalar, at, pg_type),
             ScalarKind::Row(fields) => match fields.into_iter().nth(at) {
                 Some((_, field)) => {
                     return self.known(Operand::new(field.kind, field.pg_type, start));
@@ -392,6 +410,7 @@ impl Binder<'_> {
     /// Returns names and types of a record's fields; empty if they are not known.
     pub(in crate::binder) fn fields_of(&self, scalar: &Scalar) -> Vec<(String, PgType)> {
         match &scalar.kind {
+            _ if scalar.pg_type.is_composite() => self.attributes_of(scalar.pg_type),
             ScalarKind::Row(fields) => {
                 let field = |(name, field): &(String, Scalar)| (name.clone(), field.pg_type);
                 fields.iter().map(field).collect()

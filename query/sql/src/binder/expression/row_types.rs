@@ -65,6 +65,9 @@ impl Binder<'_> {
         fields: &[(String, PgType)],
         context: CastContext,
     ) -> Bound<Scalar> {
+        if value.pg_type().is_composite() {
+            value = self.cast(value, PgType::RECORD, context)?;
+        }
         let plain = self.base_fields(fields);
         if is_null_constant(&value.scalar) {
             let kind = ScalarKind::Constant(null_of(&record_type(&plain))?);
@@ -110,8 +113,12 @@ impl Binder<'_> {
         }
         let types: Vec<PgType> = fields.iter().map(|(_, own)| *own).collect();
         let base = arguments.remove(0);
-        arguments
-            .insert(0, self.write_labels(Operand::new(base.kind, base.pg_type, start))?.scalar);
+        let base = self.cast(
+            Operand::new(base.kind, base.pg_type, start),
+            PgType::RECORD,
+            CastContext::Implicit,
+        )?;
+        arguments.insert(0, self.write_labels(base)?.scalar);
         let kind = ScalarKind::Call(ProcedureRef(procedure), arguments);
         let list = catalog().array_of(PgType::RECORD).filter(|_| procedure.returns_set);
         let value =
@@ -139,6 +146,6 @@ impl Binder<'_> {
     }
 }
 
-fn is_null_constant(value: &Scalar) -> bool {
+pub(super) fn is_null_constant(value: &Scalar) -> bool {
     matches!(&value.kind, ScalarKind::Constant(constant) if constant.is_null())
 }

@@ -124,7 +124,7 @@ pub(super) fn is_counter_bounds(procedure: &Procedure, argument: PgType) -> bool
     argument.oid == TSTZRANGE && SummaryType::of_oid(procedure.result).is_some()
 }
 
-/// Returns the ends of `tstzrange(start, end)` as an array, since Hypertide has no values of range types.
+/// Returns the ends of `tstzrange(start, end)` as an array, which is the form that counters take.
 pub(super) fn counter_bounds(range: Operand) -> Bound<Scalar> {
     let half_open = ScalarKind::Constant(ScalarValue::from("[)"));
     let kind = match range.scalar.kind {

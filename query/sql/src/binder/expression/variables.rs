@@ -112,6 +112,9 @@ impl<'a> Binder<'a> {
             Some((shape @ VariableShape::Record { .. }, _, start)) => {
                 self.variable_value(shape, start)
             }
+            Some((shape, _, start)) if !self.variable_fields(shape).is_empty() => {
+                self.variable_value(shape, start)
+            }
             _ => Err(no_table),
         }
     }
@@ -132,10 +135,8 @@ impl<'a> Binder<'a> {
     fn field_references(&self, value: &Expr) -> Option<Vec<Expr>> {
         let Expr::QualifiedWildcard(name, _) = value else { return None };
         let names: Vec<Ident> = name_parts(name).ok()?.into_iter().cloned().collect();
-        let (VariableShape::Record { fields, .. }, ..) = self.find_variable(&names)? else {
-            return None;
-        };
-        let references = fields.iter().map(|(field, _)| Expr::CompoundFieldAccess {
+        let fields = self.variable_fields(self.find_variable(&names)?.0);
+        let references = fields.iter().map(|field| Expr::CompoundFieldAccess {
             root: Box::new(value.clone()),
             access_chain: vec![AccessExpr::Dot(Expr::Identifier(Ident::with_quote(
                 '"',
@@ -143,6 +144,20 @@ impl<'a> Binder<'a> {
             )))],
         });
         (!fields.is_empty()).then(|| references.collect())
+    }
+
+    /// Returns the names of the fields of a record or of a composite value.
+    fn variable_fields(&self, shape: &VariableShape) -> Vec<String> {
+        match shape {
+            VariableShape::Record { fields, .. } => {
+                fields.iter().map(|(name, _)| name.clone()).collect()
+            }
+            VariableShape::Parameter(at) => {
+                let types = self.parameters.get(*at).into_iter().flatten();
+                types.flat_map(|own| self.attributes_of(*own)).map(|(name, _)| name).collect()
+            }
+            VariableShape::Missing(_) => Vec::new(),
+        }
     }
 
     fn find_variable(

@@ -20,7 +20,7 @@ use crate::{
         Binder, Origin,
         expression::{CallValue, NamedCall},
         names::{function_name, name_parts, refuse, syntax_error},
-        operand::{BindError, Bound},
+        operand::{BindError, Bound, NOWHERE, Operand},
         query_level::Clause,
         routine::{RoutineCall, RowFields},
         tree::{Expand, OutputColumn, Relation, Scalar, ScalarKind},
@@ -89,7 +89,8 @@ impl Binder<'_> {
                             .iter_mut()
                             .zip(columns)
                             .for_each(|(own, (name, _))| own.name = name);
-                        let is_value = call.instance.columns.is_empty();
+                        let is_value = call.instance.columns.is_empty()
+                            && !self.expand_composites(&name, &mut rows, &[true])?;
                         return self.add_function_rows(name, rows, is_value, alias, fields);
                     }
                     calls.push(self.routine_rows(*call, columns)?);
@@ -105,6 +106,19 @@ impl Binder<'_> {
             calls.push(function_columns(self, call, named, alias)?);
         }
         self.level_mut().scope.is_lateral = outer;
+        self.add_called_rows(name, calls, item, alias, fields)
+    }
+
+    fn add_called_rows(
+        &mut self,
+        name: String,
+        calls: Vec<FunctionColumns>,
+        item: &FunctionItem<'_>,
+        alias: Option<&TableAlias>,
+        fields: Vec<String>,
+    ) -> Bound<Source> {
+        let are_results: Vec<bool> =
+            calls.iter().flat_map(|call| vec![!call.has_records; call.columns.len()]).collect();
         // A function with several columns returns records, also if they are declared in the statement.
         let is_value = matches!(calls.as_slice(), [call] if !call.has_records);
         let (relation, output) = self.call_for_rows(calls, item.with_ordinality);
@@ -112,13 +126,38 @@ impl Binder<'_> {
             Relation::Expand(expand) => Vec::from_iter(expand.ordinality.map(ordinality_key)),
             _ => Vec::new(),
         };
-        self.add_function_rows(
-            name,
-            ColumnRows { relation, output, order },
-            is_value,
-            alias,
-            fields,
-        )
+        let mut rows = ColumnRows { relation, output, order };
+        let has_attributes = self.expand_composites(&name, &mut rows, &are_results)?;
+        self.add_function_rows(name, rows, is_value && !has_attributes, alias, fields)
+    }
+
+    /// Replaces each composite column that is the whole result of a function by its attributes. Returns true if there is one.
+    fn expand_composites(
+        &mut self,
+        item: &str,
+        rows: &mut ColumnRows,
+        are_results: &[bool],
+    ) -> Bound<bool> {
+        let mut add = Vec::new();
+        for (at, column) in std::mem::take(&mut rows.output).into_iter().enumerate() {
+            if !column.pg_type.is_composite() || are_results.get(at) != Some(&true) {
+                rows.output.push(column);
+                continue;
+            }
+            for (name, value) in
+                self.all_fields(Operand::column(column.id, column.pg_type, NOWHERE))?
+            {
+                let id = self.add_column(Origin::Input, None);
+                self.facts_mut(id).composite = Some((item.to_owned(), column.pg_type));
+                rows.output.push(OutputColumn { id, name, pg_type: value.pg_type() });
+                add.push((id, value.scalar));
+            }
+        }
+        if add.is_empty() {
+            return Ok(false);
+        }
+        rows.relation = map(std::mem::replace(&mut rows.relation, Relation::OneRow), add);
+        Ok(true)
     }
 
     /// Returns the columns of a user's function, which takes them from the statement if it only says `record`.

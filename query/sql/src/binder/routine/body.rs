@@ -19,8 +19,9 @@ use crate::{
         operand::{BindError, Bound, NOWHERE, Operand},
         query_level::{Clause, QueryLevel},
         statement::{Part, TemporalLiteral},
-        tree::{ColumnId, OutputColumn, Scalar, ScalarKind},
+        tree::{ColumnId, OutputColumn, ProcedureRef, Scalar, ScalarKind},
     },
+    functions::io::composite::COMPOSITE_VALUE,
     parser::{
         fold,
         limits::{EXPRESSIONS_MAX, too_deep, too_many_expressions},
@@ -161,7 +162,9 @@ impl Binder<'_> {
         let find = |at: usize| {
             let name = fold(names.get(at)?);
             let (_, value) = body.values.iter().find(|(own, _)| *own == name)?;
-            let is_usable = at + 1 == names.len() || value.pg_type == PgType::RECORD;
+            let is_usable = at + 1 == names.len()
+                || value.pg_type == PgType::RECORD
+                || value.pg_type.is_composite();
             is_usable.then(|| (at + 1, Operand::new(value.kind.clone(), value.pg_type, start)))
         };
         let has_prefix = fold(names.first()?) == body.routine;
@@ -254,6 +257,21 @@ impl Binder<'_> {
         let column = |column: &OutputColumn| Operand::column(column.id, column.pg_type, NOWHERE);
         let mut values: Vec<Operand> = output.iter().map(column).collect();
         let mut targets: Vec<PgType> = instance.columns.iter().map(|(_, own)| *own).collect();
+        let composite = self.base_type(instance.result);
+        if composite.is_composite()
+            && !matches!(output, [only] if [composite, PgType::RECORD].contains(&only.pg_type))
+        {
+            let row = RoutineInstance {
+                result: PgType::RECORD,
+                columns: self.attributes_of(composite),
+                ..instance.clone()
+            };
+            let kind = ScalarKind::Call(
+                ProcedureRef(&COMPOSITE_VALUE),
+                self.convert_results(&row, output)?,
+            );
+            values = vec![Operand::new(kind, composite, NOWHERE)];
+        }
         let is_row = instance.result == PgType::RECORD;
         if !is_row {
             targets.push(instance.result);

@@ -147,7 +147,8 @@ found
             chosen => chosen?,
         };
         let Some(called) = routines.get(at) else { return Ok(None) };
-        if called.routine.definition.kind != search.wanted {
+        let kind = called.routine.definition.kind;
+        if (kind == RoutineKind::Procedure) != (search.wanted == RoutineKind::Procedure) {
             return Err(wrong_kind(syntax, operands, search.wanted).into());
         }
         if operands.len() > ARGUMENTS_MAX {
@@ -155,7 +156,9 @@ found
                 format_args!("cannot pass more than {ARGUMENTS_MAX} arguments to a function");
             return Err(Error::of("54023", message).into());
         }
-        check_plain(syntax)?;
+        if kind != RoutineKind::Aggregate {
+            check_plain(syntax)?;
+        }
         self.note_call(called.routine, syntax.start)?;
         self.note_returned_domains(called.routine);
         let call = self.pass_arguments(called, &places, std::mem::take(operands))?;
@@ -341,7 +344,7 @@ found
 fn wrong_kind(syntax: &CallSyntax<'_>, operands: &[Operand], wanted: RoutineKind) -> Error {
     let types: Vec<String> = operands.iter().map(|own| title(own.pg_type())).collect();
     let (verb, hint) = match wanted {
-        RoutineKind::Function => ("is", "To call a procedure, use CALL."),
+        RoutineKind::Function | RoutineKind::Aggregate => ("is", "To call a procedure, use CALL."),
         RoutineKind::Procedure => ("is not", "To call a function, use SELECT."),
     };
     Error::of("42809", format_args!("{}({}) {verb} a procedure", syntax.name, types.join(", ")))

@@ -118,7 +118,7 @@ impl Binder<'_> {
         let element = catalog().element_of(pg_type).unwrap_or(pg_type);
         if catalog()
             .type_entry(element.oid)
-            .is_some_and(|entry| matches!(entry.category, 'D' | 'E'))
+            .is_some_and(|entry| matches!(entry.category, 'D' | 'E' | 'R'))
         {
             literals.borrow_mut().push(TemporalLiteral {
                 start,
@@ -202,7 +202,7 @@ pub(in crate::binder) fn is_mutable(scalar: &Scalar) -> bool {
     let is_temporal = |value: &Scalar| {
         catalog()
             .type_entry(value.pg_type.oid)
-            .is_some_and(|entry| matches!(entry.category, 'D' | 'T'))
+            .is_some_and(|entry| matches!(entry.category, 'D' | 'T' | 'R'))
     };
     match &scalar.kind {
         ScalarKind::Session(_) | ScalarKind::External(..) => true,

@@ -58,6 +58,10 @@ impl CallPlanner<'_> {
             "max" => self.extreme(max_udaf(), "last"),
             "bool_and" | "every" => self.own("pg.bool_and"),
             "bool_or" => self.own("pg.bool_or"),
+            "bit_and" | "bit_or" | "bit_xor" if self.request.result.oid == PgType::BIT.oid => {
+                self.reduce_collected()
+            }
+            "range_intersect_agg" => self.reduce_collected(),
             "bit_and" => self.bits("pg.bit_and"),
             "bit_or" => self.bits("pg.bit_or"),
             "bit_xor" => self.bits("pg.bit_xor"),
@@ -149,6 +153,13 @@ impl CallPlanner<'_> {
             lists.push(self.collected(argument, key.clone(), None)?);
         }
         self.kernels.call("aggregate_elements", lists, result)
+    }
+
+    /// Collects the values of a group for a kernel that combines them.
+    fn reduce_collected(&mut self) -> Result<Expr, Error> {
+        let key = self.collection_key()?;
+        let list = self.collected(self.value()?, key, None)?;
+        self.result_of(&format!("{}_elements", self.request.procedure.name), vec![list])
     }
 
     /// Calls a kernel that computes the result.

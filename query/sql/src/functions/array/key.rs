@@ -19,7 +19,11 @@ use sha2::{Digest as _, Sha256};
 use super::element::{ArrayElements, list_of};
 use crate::{
     Error,
-    functions::{Arguments, Function, call::key_kernel, find_function},
+    functions::{
+        Arguments, Function,
+        call::{comparison_keys, key_kernel},
+        find_function,
+    },
     pg_types::{catalog::catalog, nan::unify_nans, pg_type::PgType},
 };
 
@@ -47,6 +51,7 @@ pub(super) fn keys(values: &ArrayRef, pg_type: PgType) -> Result<ArrayRef, Error
     match name {
         "array_key" => array_keys(values, pg_type),
         "record_key" => record_keys(values),
+        "range_key" => comparison_keys(values, pg_type),
         _ => {
             let function = find_function(name);
             let function =

@@ -1,9 +1,11 @@
-//! Functions for values of any type, and for booleans, UUIDs and network addresses.
+//! Functions for values of any type, and for booleans, bit strings, ranges, UUIDs and network addresses.
 
 mod acl_items;
 mod any_value;
+mod bit_strings;
 mod catalog_types;
 pub(super) mod network;
+mod ranges;
 mod table_sample;
 #[cfg(test)]
 mod tests;
@@ -15,7 +17,9 @@ use super::Function;
 pub(super) const FUNCTIONS: &[&[Function]] = &[
     acl_items::FUNCTIONS,
     any_value::FUNCTIONS,
+    bit_strings::FUNCTIONS,
     catalog_types::FUNCTIONS,
+    ranges::FUNCTIONS,
     table_sample::FUNCTIONS,
     uuid_v7::FUNCTIONS,
     network::ADDRESS_FUNCTIONS,

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, ListBuilder, StringBuilder, StructArray, new_empty_array,
+use arrow::{
+    array::{Array, ArrayRef, AsArray, ListBuilder, StringBuilder, StructArray, new_empty_array},
+    compute::cast,
+    datatypes::DataType,
 };
 use hypertide_proto::schema::EnumLabel;
 
+use super::composite::{label_composites, read_composites};
 use crate::{
     Error,
     functions::{Arguments, Function},
@@ -52,17 +55,30 @@ pub fn reads_labels(procedure: &Procedure) -> bool {
     matches!(procedure.name, "enum_in" | "enum_out" | "enum_first" | "enum_last" | "enum_range")
 }
 
+/// Converts values of a user's type, or arrays of them, from the form of clients to that of plans.
+pub fn to_keys(own: &EnumDefinition, values: &ArrayRef) -> Result<ArrayRef, Error> {
+    match values.as_list_opt() {
+        _ if own.attributes.is_empty() => own.find_keys(values),
+        Some(lists) => map_elements(lists, |elements| to_keys(own, elements)),
+        None => read_composites(&own.attributes, cast(values, &DataType::Utf8)?.as_string()),
+    }
+}
+
+/// Converts values of a user's type, or arrays of them, from the form of plans to that of results.
+pub fn to_labels(own: &EnumDefinition, values: &ArrayRef) -> Result<ArrayRef, Error> {
+    match values.as_list_opt() {
+        _ if own.attributes.is_empty() => own.find_labels(values),
+        Some(lists) => map_elements(lists, |elements| to_labels(own, elements)),
+        None => label_composites(&own.attributes, cast(values, &DataType::Utf8)?.as_string()),
+    }
+}
+
 fn read_labels(args: &Arguments) -> Result<ArrayRef, Error> {
     with_type(args, |first| {
         let values = args.array(0)?;
         match values.as_list_opt::<i32>().map_or(&values, |lists| lists.values()).as_struct_opt() {
-            Some(_) => convert_enums(
-                &values,
-                PgType::RECORD,
-                &definitions(args, 1)?,
-                EnumDefinition::to_keys,
-            ),
-            None => first.to_keys(&values),
+            Some(_) => convert_enums(&values, PgType::RECORD, &definitions(args, 1)?, to_keys),
+            None => to_keys(first, &values),
         }
     })
 }
@@ -72,7 +88,7 @@ fn write_labels(args: &Arguments) -> Result<ArrayRef, Error> {
         return Ok(new_empty_array(args.result_type()));
     }
     let pg_type = args.pg_types()?.first().copied().ok_or_else(no_definition)?;
-    convert_enums(&args.array(0)?, pg_type, &definitions(args, 1)?, EnumDefinition::to_labels)
+    convert_enums(&args.array(0)?, pg_type, &definitions(args, 1)?, to_labels)
 }
 
 fn convert_enums(

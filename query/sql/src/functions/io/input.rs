@@ -16,6 +16,7 @@ use crate::{
     Error,
     functions::{Arguments, Function, Output, find_function},
     pg_types::{
+        bit_string::parse_bits,
         boolean::parse_bool,
         catalog::catalog,
         datetime_parse::{
@@ -26,6 +27,7 @@ use crate::{
         json,
         numeric::Numeric,
         pg_type::PgType,
+        range::RangeType,
         text_input::{
             invalid_syntax, parse_bytea, parse_float4, parse_float8, parse_integer, parse_oid,
             parse_uuid,
@@ -68,6 +70,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let modifier = args.reader::<i32>(1)?.value(0);
         args.unary(|text: &str| parse_interval(text, modifier)?.to_arrow())
     }),
+    Function::new("bit_in", |args| args.unary(parse_bits)),
+    Function::new("varbit_in", |args| args.unary(parse_bits)),
+    Function::new("range_in", |args| {
+        let range = RangeType(PgType::of(args.reader::<u32>(1)?.value(0)));
+        let session = session_time(args)?;
+        args.unary(|text: &str| Ok(range.encode(&range.parse(text, session)?)))
+    })
+    .zoned()
+    .takes_now(),
     Function::new("array_in", array_in).zoned().takes_now(),
 ];
 
@@ -174,6 +185,9 @@ pub(super) fn type_arguments(pg_type: PgType) -> Vec<ArrayRef> {
     match catalog().element_of(pg_type) {
         Some(element) => vec![Arc::new(UInt32Array::from(vec![element.oid])), modifier],
         None if pg_type.oid == PgType::INTERVAL.oid => vec![modifier],
+        None if let Some(RangeType(element)) = RangeType::of(pg_type) => {
+            vec![Arc::new(UInt32Array::from(vec![element.oid]))]
+        }
         None => Vec::new(),
     }
 }

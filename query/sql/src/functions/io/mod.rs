@@ -1,7 +1,7 @@
 //! Conversions between values and their text, casts that keep or adjust a value, and values for the columns of tables.
 
-pub mod array_literal;
 mod assignment;
+pub mod composite;
 mod constant;
 mod conversion;
 pub mod domain_check;
@@ -23,9 +23,11 @@ pub use object_name::{parse_type_name, type_title};
 pub use value_builder::ValueBuilder;
 
 use super::Function;
+pub use crate::pg_types::array_literal;
 
 /// Tables of the family, one a file.
 pub(super) const FUNCTIONS: &[&[Function]] = &[
+    composite::FUNCTIONS,
     conversion::FUNCTIONS,
     domain_check::FUNCTIONS,
     enum_labels::FUNCTIONS,

@@ -21,13 +21,16 @@ use super::{
 use crate::{
     Error,
     pg_types::{
+        bit_string::{fit_bits, parse_bits},
         boolean::parse_bool,
         catalog::{catalog, format_type},
+        composite::CompositeInput,
         datetime_parse::{Fault, parse_date, parse_time, parse_timestamp, parse_timestamptz},
         interval::{parse_interval, round_timestamp, round_to_precision},
         json,
         numeric::Numeric,
         pg_type::PgType,
+        range::RangeType,
         text_input::{
             fit_text, invalid_syntax, parse_bytea, parse_decimal, parse_float4, parse_float8,
             parse_integer, parse_oid, parse_uuid,
@@ -138,6 +141,14 @@ impl ValueBuilder {
         Self { pg_type, data_type, style, values }
     }
 
+    /// Reads the following texts in another style.
+    pub(super) fn set_style(&mut self, style: TextStyle) {
+        self.style = style;
+        if let Values::Lists(lists) = &mut self.values {
+            lists.elements.set_style(style);
+        }
+    }
+
     /// Appends NULL.
     pub fn append_null(&mut self) {
         with_builder!(&mut self.values, builder => builder.append_null(), lists => {
@@ -246,6 +257,15 @@ fn append_text(
         PgType::TIMETZ => {
             let value = read_timetz(text, style.into());
             builder.append_value(value.map_err(|fault| fault.error(text, &DataType::Utf8))?);
+        }
+        PgType::BIT | PgType::VARBIT => {
+            builder.append_value(fit_bits(parse_bits(text)?, pg_type, false)?)
+        }
+        own if let Some(range) = RangeType::of(own) => {
+            builder.append_value(range.encode(&range.parse(text, style.into())?))
+        }
+        own if own.is_composite() && CompositeInput::decode(text).is_none() => {
+            builder.append_value(CompositeInput::Literal(text, style).encode())
         }
         own if own.enum_id().is_some() => builder.append_value(text),
         plain => {

@@ -10,7 +10,7 @@ use arrow::{
 
 use crate::{
     Error,
-    functions::Arguments,
+    functions::{Arguments, io::composite::to_records},
     pg_types::{
         catalog::catalog,
         json::write_string,
@@ -48,6 +48,11 @@ enum JsonForm {
 impl JsonColumn {
     /// Prepares a column with values of this type.
     pub(super) fn new(array: &ArrayRef, pg_type: PgType, style: TextStyle) -> Self {
+        if pg_type.is_composite()
+            && let Ok(records) = to_records(array)
+        {
+            return Self::new(&records, PgType::RECORD, style);
+        }
         let of = PgType::of(pg_type.oid);
         let text = || TextColumn::of_type(array, of, style);
         let form = match of {

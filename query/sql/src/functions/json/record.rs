@@ -201,7 +201,7 @@ impl<'a> RecordObjects<'a> {
     fn read(&self, texts: Vec<Option<Cow<'_, str>>>, pg_type: PgType) -> Result<ArrayRef, Error> {
         let texts: ArrayRef = Arc::new(texts.iter().map(Option::as_deref).collect::<StringArray>());
         // The binder checks the labels of an enum.
-        if pg_type.enum_id().is_some() {
+        if pg_type.enum_id().is_some() && !pg_type.is_composite() {
             return Ok(texts);
         }
         let [zone, now] = &self.session;
@@ -230,6 +230,9 @@ fn input_text(
     let json = matches!(PgType::of(pg_type.oid), PgType::JSON | PgType::JSONB);
     match value {
         Some(value) if json => Ok(Some(value.raw().into())),
+        Some(value) if pg_type.is_composite() && value.kind() == JsonKind::Object => {
+            Err(Error::unsupported("populating a composite value within a record"))
+        }
         Some(value) => value.text(),
         None => Ok(None),
     }

@@ -16,15 +16,20 @@ use arrow::{
 use datafusion::error::DataFusionError;
 use hypertide_proto::schema::{NUMERIC_DEFAULT, PG_TYPE_KEY};
 use hypertide_runtime::Error;
-use hypertide_sql::pg_types::{
-    binary::{EPOCH_DAYS, EPOCH_MICROS, JSONB_VERSION, write_network},
-    catalog::catalog,
-    datetime_parse::parse_timetz,
-    interval::Interval,
-    numeric::Numeric,
-    pg_type::{Oid, PgType},
-    text_output::TextStyle,
-    time_zone::Zone,
+use hypertide_sql::{
+    functions::io::composite::to_records,
+    pg_types::{
+        binary::{EPOCH_DAYS, EPOCH_MICROS, JSONB_VERSION, write_network},
+        bit_string::bits_to_wire,
+        catalog::catalog,
+        datetime_parse::parse_timetz,
+        interval::Interval,
+        numeric::Numeric,
+        pg_type::{Oid, PgType},
+        range::RangeType,
+        text_output::TextStyle,
+        time_zone::Zone,
+    },
 };
 
 use super::{Column, LENGTH_BYTES, NULL, put, with_length};
@@ -79,6 +84,12 @@ impl BinaryColumn {
         pg_type: PgType,
         style: TextStyle,
     ) -> Result<Option<Self>, Error> {
+        if pg_type.is_composite() {
+            return Self::new(&to_records(array)?, PgType::RECORD, style);
+        }
+        if let Some(bytes) = wire_values(array, pg_type)? {
+            return Ok(Some(Self { array: Arc::new(bytes.clone()), values: Values::Bytea(bytes) }));
+        }
         let encoded = encoded_type(array.data_type(), pg_type);
         let array = if encoded == *array.data_type() {
             Arc::clone(array)
@@ -150,6 +161,27 @@ impl BinaryColumn {
             Values::Record(fields) => put_record(fields, row, out),
         }
     }
+}
+
+/// Returns ranges or bit strings in binary form; `None` for other types.
+fn wire_values(array: &ArrayRef, pg_type: PgType) -> Result<Option<BinaryArray>, Error> {
+    let range = RangeType::of(pg_type);
+    if range.is_none() && !matches!(PgType::of(pg_type.oid), PgType::BIT | PgType::VARBIT) {
+        return Ok(None);
+    }
+    let encode = |text: &str| {
+        Ok(match range {
+            Some(own) => own.to_wire(&own.decode(text)?),
+            None => bits_to_wire(text),
+        })
+    };
+    let texts = cast(array, &DataType::Utf8).map_err(DataFusionError::from)?;
+    texts
+        .as_string::<i32>()
+        .iter()
+        .map(|text| text.map(encode).transpose())
+        .collect::<Result<_, Error>>()
+        .map(Some)
 }
 
 /// Returns the Arrow type from which values of a type are encoded, given the one that they have.

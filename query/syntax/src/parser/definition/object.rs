@@ -26,7 +26,7 @@ pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
 /// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 3] = ["DROP AGGREGATE", "DROP POLICY", "DROP RULE"];
+const ABSENT_TAGS: [&str; 2] = ["DROP POLICY", "DROP RULE"];
 
 /// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
 pub const AGGREGATE_TRIGGER: &str = "hypertide_aggregate";
@@ -314,32 +314,11 @@ impl DefinitionReader<'_, '_> {
     fn drop_absent(&mut self) -> Result<Option<ObjectStatement>, Error> {
         let tag = ABSENT_TAGS.into_iter().find(|tag| self.phrase(&format!("{tag} IF EXISTS")));
         let Some(tag) = tag else { return Ok(None) };
-        let names = if matches!(tag, "DROP POLICY" | "DROP RULE") {
-            let name = self.name()?;
-            expect(self.parser, "on", self.sql)?;
-            self.name()?;
-            vec![name]
-        } else {
-            self.comma_list(Self::name_with_arguments)?
-        };
+        let names = vec![self.name()?];
+        expect(self.parser, "on", self.sql)?;
+        self.name()?;
         self.is_cascade();
         Ok(Some(ObjectStatement::DropAbsent(tag, names)))
-    }
-
-    /// Parses a name, and skips the types in parentheses after it.
-    fn name_with_arguments(&mut self) -> Result<ObjectName, Error> {
-        let name = self.name()?;
-        let mut depth = usize::from(self.parser.consume_token(&Token::LParen));
-        while depth > 0 {
-            match self.parser.peek_token_ref().token {
-                Token::LParen => depth += 1,
-                Token::RParen => depth -= 1,
-                Token::EOF | Token::SemiColon => return Err(unexpected(self.parser, self.sql)),
-                _ => {}
-            }
-            self.parser.advance_token();
-        }
-        Ok(name)
     }
 
     /// Consumes the words of the only supported action of an ALTER `statement`, and refuses PostgreSQL's others.

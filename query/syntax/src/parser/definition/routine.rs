@@ -1,5 +1,6 @@
 //! Parses the statements about functions and procedures, and DO.
 
+mod aggregate;
 mod body_text;
 mod signature;
 
@@ -7,6 +8,7 @@ use hypertide_proto::routine::{ParallelSafety, RoutineKind, RoutineVolatility};
 use sqlparser::{ast::ObjectName, parser::Parser, tokenizer::Token};
 
 pub use self::{
+    aggregate::AggregateOptions,
     body_text::{
         CalledName, body_statements, called_names, join_statements, marked_statements,
         may_read_column, prefix_spans, type_spans,
@@ -90,6 +92,8 @@ pub struct CreateRoutine {
     pub standard_body: Option<String>,
     /// The other clauses.
     pub attributes: Vec<AttributeClause>,
+    /// The options of CREATE AGGREGATE.
+    pub aggregate: Option<AggregateOptions>,
 }
 
 /// A change of an existing routine.
@@ -139,19 +143,22 @@ pub struct DoBlock {
 
 impl RoutineStatement {
     pub(in crate::parser) fn tag(&self) -> &'static str {
-        use RoutineKind::{Function, Procedure};
+        use RoutineKind::{Aggregate, Function, Procedure};
         match self {
             Self::Create(create) if create.kind == Function => "CREATE FUNCTION",
+            Self::Create(create) if create.kind == Aggregate => "CREATE AGGREGATE",
             Self::Create(_) => "CREATE PROCEDURE",
             Self::Alter(_, RoutineAction::SetComment(_)) => "COMMENT",
             Self::Alter(name, _) => match name.kind {
                 Some(Function) => "ALTER FUNCTION",
                 Some(Procedure) => "ALTER PROCEDURE",
+                Some(Aggregate) => "ALTER AGGREGATE",
                 None => "ALTER ROUTINE",
             },
             Self::Drop { names, .. } => match names.first().and_then(|name| name.kind) {
                 Some(Function) => "DROP FUNCTION",
                 Some(Procedure) => "DROP PROCEDURE",
+                Some(Aggregate) => "DROP AGGREGATE",
                 None => "DROP ROUTINE",
             },
         }
@@ -167,7 +174,8 @@ pub(in crate::parser) fn parse(
     if reader.words(&["do"]) {
         return reader.do_block().map(|block| Some(Statement::Do(block)));
     }
-    for (word, kind) in KIND_WORDS {
+    for (word, kind) in KIND_WORDS.into_iter().chain([("aggregate", Some(RoutineKind::Aggregate))])
+    {
         let or_replace = kind.is_some() && reader.words(&["create", "or", "replace", word]);
         let statement = if let Some(kind) = kind
             && (or_replace || reader.words(&["create", word]))
@@ -212,6 +220,9 @@ impl DefinitionReader<'_, '_> {
         kind: RoutineKind,
         or_replace: bool,
     ) -> Result<CreateRoutine, Error> {
+        if kind == RoutineKind::Aggregate {
+            return self.create_aggregate(or_replace);
+        }
         let mut create = CreateRoutine {
             kind,
             or_replace,
@@ -223,6 +234,7 @@ impl DefinitionReader<'_, '_> {
             quoted_body: Vec::new(),
             standard_body: None,
             attributes: Vec::new(),
+            aggregate: None,
         };
         loop {
             if self.words(&["language"]) {

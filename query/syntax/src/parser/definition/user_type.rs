@@ -39,6 +39,15 @@ pub enum TypeStatement {
         /// True to accept an existing type with these labels, which the tables of a backup may share.
         if_not_exists: bool,
     },
+    /// CREATE TYPE … AS (…).
+    CreateComposite {
+        /// The type.
+        name: ObjectName,
+        /// Names and types of its attributes.
+        attributes: Vec<(String, DataType)>,
+        /// True to accept an existing type with these attributes.
+        if_not_exists: bool,
+    },
     /// ALTER TYPE or COMMENT ON TYPE.
     Alter(ObjectName, TypeAction),
     /// DROP TYPE.
@@ -82,7 +91,7 @@ pub enum TypeAction {
 impl TypeStatement {
     pub(super) const fn tag(&self) -> &'static str {
         match self {
-            Self::CreateEnum { .. } => "CREATE TYPE",
+            Self::CreateEnum { .. } | Self::CreateComposite { .. } => "CREATE TYPE",
             Self::Alter(_, TypeAction::SetComment(_))
             | Self::AlterDomain(
                 _,
@@ -127,7 +136,12 @@ impl DefinitionReader<'_, '_> {
         } else if !self.words(&["as"]) {
             return Err(Error::unsupported("a base type"));
         } else if self.parser.consume_token(&Token::LParen) {
-            return Err(Error::unsupported("a composite type"));
+            if self.parser.consume_token(&Token::RParen) {
+                return Err(Error::unsupported("a composite type without attributes"));
+            }
+            let attributes = self.comma_list(Self::type_attribute)?;
+            self.by_sqlparser(|parser| parser.expect_token(&Token::RParen))?;
+            return Ok(TypeStatement::CreateComposite { name, attributes, if_not_exists });
         }
         expect(self.parser, "enum", self.sql)?;
         self.by_sqlparser(|parser| parser.expect_token(&Token::LParen))?;
@@ -159,10 +173,19 @@ impl DefinitionReader<'_, '_> {
             .into_iter()
             .any(|verb| self.words(&[verb, "attribute"]))
         {
-            return Err(Error::unsupported("a composite type"));
+            return Err(Error::unsupported("changing the attributes of a composite type"));
         } else {
             return Err(unexpected(self.parser, self.sql));
         })
+    }
+
+    fn type_attribute(&mut self) -> Result<(String, DataType), Error> {
+        let attribute =
+            (self.simple_name()?, self.by_sqlparser(|parser| parser.parse_data_type())?);
+        match self.words(&["collate"]) {
+            true => Err(Error::unsupported("COLLATE for an attribute")),
+            false => Ok(attribute),
+        }
     }
 
     fn enum_label(&mut self) -> Result<String, Error> {

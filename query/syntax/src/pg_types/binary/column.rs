@@ -20,8 +20,11 @@ use super::{
 use crate::{
     Error,
     pg_types::{
+        bit_string::take_bits,
         catalog::{catalog, format_type},
+        composite::CompositeInput,
         pg_type::{Oid, PgType},
+        range::RangeType,
         summary::check_summary,
     },
 };
@@ -114,6 +117,13 @@ impl<'a> Reader<'a, '_> {
         }
         match pg_type {
             PgType::TEXT | PgType::VARCHAR | PgType::BPCHAR => self.read(take_text),
+            PgType::BIT | PgType::VARBIT => self.read(take_bits),
+            own if let Some(range) = RangeType::of(own) => {
+                self.read(|data| Ok(range.encode(&range.take_range(data)?)))
+            }
+            own if own.is_composite() => {
+                self.read(|data| Ok(CompositeInput::Binary(std::mem::take(data).to_vec()).encode()))
+            }
             own if own.enum_id().is_some() => self.read(take_text),
             PgType::NAME => self.read(take_name),
             PgType::CHAR => self.read(take_char),

@@ -26,10 +26,18 @@ impl Transcoder {
             (text, Self::Encode(encoding)) if is_text(text) => {
                 return Ok(encoding.encode(value)?.into());
             }
-            // Clients cannot send records.
-            (PgType::RECORD, Self::Encode(_)) => {
+            // Clients cannot send anonymous records.
+            (row, _)
+                if row.is_composite()
+                    || (row == PgType::RECORD && matches!(self, Self::Encode(_))) =>
+            {
                 for _ in 0..copy_word(&mut value, &mut out)? {
                     let field = PgType::of(copy_word(&mut value, &mut out)?);
+                    // The client would choose the depth of the recursion.
+                    if field.holds_composites() && matches!(self, Self::Decode(_)) {
+                        let what = "a nested composite value in binary form and another encoding";
+                        return Err(Error::unsupported(what));
+                    }
                     self.convert_field(field, &mut value, &mut out)?;
                 }
             }

@@ -39,6 +39,12 @@ pub(super) fn method(from: Oid, to: Oid, context: CastContext) -> Option<CastMet
     if let Some(cast) = catalog().cast(from, to) {
         return (context >= cast.context).then_some(cast.method);
     }
+    // The binder converts these attribute by attribute.
+    if [from, to].contains(&PgType::RECORD.oid)
+        && [from, to].into_iter().any(|oid| PgType::of(oid).is_composite())
+    {
+        return Some(CastMethod::Text);
+    }
     let (source, target) = (catalog().type_entry(from)?, catalog().type_entry(to)?);
     // These two would take casts away from real array types.
     let element_of = |oid| catalog().element_of(PgType::of(oid));

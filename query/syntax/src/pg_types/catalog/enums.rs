@@ -12,7 +12,7 @@ use arrow::{
 use hypertide_proto::{ids::TableId, schema::EnumLabel};
 
 use super::TypeEntry;
-use crate::Error;
+use crate::{Error, pg_types::pg_type::PgType};
 
 /// Entry of every enum type. Its OIDs and names are those of `anyenum`, and its input function leaves a label as it is.
 pub(super) const ENUM: TypeEntry = TypeEntry {
@@ -42,7 +42,19 @@ pub(super) const ENUM_ARRAY: TypeEntry = TypeEntry {
     ..ENUM
 };
 
-/// An enum type as of one statement.
+/// Entry of every composite type. Their arrays share that of the arrays of enums.
+pub(super) const COMPOSITE: TypeEntry = TypeEntry {
+    oid: PgType::RECORD.oid,
+    name: "record",
+    title: "record",
+    category: 'C',
+    kind: 'c',
+    length: -1,
+    input: "composite_in",
+    ..ENUM
+};
+
+/// An enum or a composite type as of one statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnumDefinition {
     /// Id.
@@ -51,11 +63,24 @@ pub struct EnumDefinition {
     pub name: String,
     /// Labels in their order.
     pub labels: Vec<EnumLabel>,
+    /// The attributes of a composite type; none for an enum.
+    pub attributes: Vec<AttributeDefinition>,
+}
+
+/// An attribute of a composite type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttributeDefinition {
+    /// Name.
+    pub name: String,
+    /// Type.
+    pub pg_type: PgType,
+    /// The definition of that type or of its elements, if it is a user's.
+    pub definition: Option<EnumDefinition>,
 }
 
 impl EnumDefinition {
     /// Converts labels, or arrays of them, to sort keys.
-    pub fn to_keys(&self, values: &ArrayRef) -> Result<ArrayRef, Error> {
+    pub fn find_keys(&self, values: &ArrayRef) -> Result<ArrayRef, Error> {
         let keys = self.labels.iter().map(|label| (label.text.as_str(), label.key.as_str()));
         translate(values, &keys.collect(), &|text| self.invalid_label(text))
     }
@@ -68,7 +93,7 @@ impl EnumDefinition {
     }
 
     /// Converts sort keys, or arrays of them, to labels.
-    pub fn to_labels(&self, values: &ArrayRef) -> Result<ArrayRef, Error> {
+    pub fn find_labels(&self, values: &ArrayRef) -> Result<ArrayRef, Error> {
         let texts = self.labels.iter().map(|label| (label.key.as_str(), label.text.as_str()));
         translate(values, &texts.collect(), &|_| {
             let name = &self.name;
@@ -84,31 +109,48 @@ impl EnumDefinition {
     /// Encodes types as a constant of a plan: texts with a zero byte after each, which no text has.
     pub fn encode_all(types: &[Self]) -> Vec<u8> {
         let mut text = String::new();
-        for Self { id, name, labels } in types {
-            text += &format!("{}\0{name}\0{}\0", id.0, labels.len());
-            text.extend(
-                labels.iter().flat_map(|label| [label.text.as_str(), "\0", &label.key, "\0"]),
-            );
-        }
+        types.iter().for_each(|own| own.encode(&mut text));
         text.into_bytes()
+    }
+
+    fn encode(&self, text: &mut String) {
+        let Self { id, name, labels, attributes } = self;
+        *text += &format!("{}\0{name}\0{}\0{}\0", id.0, labels.len(), attributes.len());
+        text.extend(labels.iter().flat_map(|label| [label.text.as_str(), "\0", &label.key, "\0"]));
+        for AttributeDefinition { name, pg_type, definition } in attributes {
+            *text += &format!("{name}\0{}\0{}\0", pg_type.oid, pg_type.modifier);
+            definition.iter().for_each(|own| own.encode(text));
+        }
     }
 
     /// Decodes the result of [`Self::encode_all`].
     pub fn decode_all(bytes: &[u8]) -> Option<Vec<Self>> {
-        let mut fields = str::from_utf8(bytes).ok()?.split_terminator('\0').map(str::to_owned);
-        let mut types = Vec::new();
-        while let Some(id) = fields.next() {
+        let mut fields =
+            str::from_utf8(bytes).ok()?.split_terminator('\0').map(str::to_owned).peekable();
+        std::iter::from_fn(|| fields.peek().is_some().then(|| Self::decode(&mut fields))).collect()
+    }
+
+    fn decode(fields: &mut dyn Iterator<Item = String>) -> Option<Self> {
+        let id = TableId(fields.next()?.parse().ok()?);
+        let name = fields.next()?;
+        let labels = 0..fields.next()?.parse::<usize>().ok()?;
+        let attributes = 0..fields.next()?.parse::<usize>().ok()?;
+        let labels = labels
+            .map(|_| Some(EnumLabel { text: fields.next()?, key: fields.next()? }))
+            .collect::<Option<_>>()?;
+        let attributes = attributes.map(|_| {
             let name = fields.next()?;
-            let count: usize = fields.next()?.parse().ok()?;
-            let labels =
-                (0..count).map(|_| Some(EnumLabel { text: fields.next()?, key: fields.next()? }));
-            types.push(Self {
-                id: TableId(id.parse().ok()?),
-                name,
-                labels: labels.collect::<Option<_>>()?,
-            });
-        }
-        Some(types)
+            let pg_type = PgType {
+                oid: fields.next()?.parse().ok()?,
+                modifier: fields.next()?.parse().ok()?,
+            };
+            let definition = match pg_type.enum_id() {
+                Some(_) => Some(Self::decode(fields)?),
+                None => None,
+            };
+            Some(AttributeDefinition { name, pg_type, definition })
+        });
+        Some(Self { id, name, labels, attributes: attributes.collect::<Option<_>>()? })
     }
 }
 

@@ -260,7 +260,13 @@ impl Catalog {
     #[must_use]
     pub fn type_entry(&self, oid: Oid) -> Option<&'static TypeEntry> {
         if let Some(parts) = EnumOid::of_oid(oid) {
-            return Some(if parts.is_array { &enums::ENUM_ARRAY } else { &enums::ENUM });
+            return Some(if parts.is_array {
+                &enums::ENUM_ARRAY
+            } else if parts.is_composite {
+                &enums::COMPOSITE
+            } else {
+                &enums::ENUM
+            });
         }
         let at = self.types.binary_search_by_key(&oid, |entry| entry.oid).ok()?;
         self.types.get(at)

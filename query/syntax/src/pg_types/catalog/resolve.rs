@@ -217,9 +217,17 @@ fn resolved_call(matched: &Match, types: &[Oid], given: &[PgType]) -> Resolution
     let &Match { procedure, ref positions, expanded } = matched;
     let oids: Vec<Oid> = given.iter().map(|argument| argument.oid).collect();
     let bindings = Bindings::new(&oids, types).unwrap_or_default();
+    // Functions of records take composite values as they are.
+    let composite = given.iter().copied().find(|own| own.is_composite());
     let wanted = |(declared, given): (&Oid, &PgType)| match *declared {
         cast::ANY if *given == PgType::UNKNOWN => Ok(PgType::TEXT),
         cast::ANY => Ok(*given),
+        declared
+            if declared == PgType::RECORD.oid
+                && let Some(composite) = composite =>
+        {
+            Ok(composite)
+        }
         declared if declared == given.oid => Ok(*given),
         declared => bindings.resolve(declared).map(PgType::of),
     };

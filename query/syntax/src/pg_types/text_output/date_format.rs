@@ -42,7 +42,7 @@ impl DateFormat {
 }
 
 /// Writes a date, given as days since the Unix epoch.
-pub(super) fn write_styled_date(days: i32, style: &TextStyle, out: &mut Vec<u8>) {
+pub(crate) fn write_styled_date(days: i32, style: &TextStyle, out: &mut Vec<u8>) {
     if style.date_format == DateFormat::Iso || matches!(days, i32::MIN | i32::MAX) {
         return write_date(days, out);
     }
@@ -51,7 +51,7 @@ pub(super) fn write_styled_date(days: i32, style: &TextStyle, out: &mut Vec<u8>)
 }
 
 /// Writes a timestamp, given as microseconds since the Unix epoch.
-pub(super) fn write_styled_timestamp(
+pub(crate) fn write_styled_timestamp(
     micros: i64,
     has_zone: bool,
     style: &TextStyle,

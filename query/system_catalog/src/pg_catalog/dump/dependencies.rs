@@ -135,6 +135,9 @@ impl DependencyList<'_> {
             let address = object(PG_TYPE, own.oid(false).into());
             self.add(address, schema(&own.header.schema), NORMAL);
             self.add(object(PG_TYPE, own.oid(true).into()), address, INTERNAL);
+            if !own.attributes().is_empty() {
+                self.add(relation(own.id), address, INTERNAL);
+            }
             for needed in needed_types(catalog, own) {
                 self.add(address, object(PG_TYPE, needed.oid(false).into()), NORMAL);
             }
@@ -148,6 +151,9 @@ impl DependencyList<'_> {
         let defined = &self.image.catalog;
         for own in defined.routines() {
             self.add(routine(own.id), schema(&own.header.schema), NORMAL);
+            for called in own.definition.support_routines() {
+                self.add(routine(own.id), routine(called), NORMAL);
+            }
             let texts = defined.stored_texts(own.id);
             let named = defined
                 .user_types()

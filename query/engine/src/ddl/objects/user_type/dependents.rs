@@ -38,6 +38,16 @@ pub(in crate::ddl) async fn drop_type(
         return Ok(());
     }
     frame.rights.check_command(&command)?;
+    let holder = frame
+        .snapshot
+        .image
+        .catalog
+        .user_types()
+        .find(|other| other.attribute_types().any(|id| id == own.id));
+    if let Some(holder) = holder.filter(|_| cascade) {
+        return Err(Error::unsupported(format_args!("dropping an attribute of {holder}"))
+            .with_hint("Drop that type first."));
+    }
     let dependents = find_dependents(&frame.snapshot.image.catalog, own)?;
     if !cascade && !dependents.is_empty() {
         let object = format!("type {}", frame.user_types().shown_name(PgType::of(own.oid(false))));

@@ -55,7 +55,7 @@ pub(super) fn describe_scan(
 }
 
 fn enum_keys(column: Option<&Column>, catalog: &Catalog) -> Option<ComparisonKeys> {
-    let id = PgType::of_column(column?.column_type).enum_id()?;
+    let id = column?.column_type.enum_oid().filter(|own| !own.is_composite)?.id;
     Some(ComparisonKeys::Enum(catalog.user_type(id)?.labels().into()))
 }
 

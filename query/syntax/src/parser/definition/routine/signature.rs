@@ -94,6 +94,9 @@ impl RoutineName {
 impl DefinitionReader<'_, '_> {
     pub(super) fn routine_name(&mut self, kind: Option<RoutineKind>) -> Result<RoutineName, Error> {
         let name = self.name()?;
+        if kind == Some(RoutineKind::Aggregate) {
+            return Ok(RoutineName { kind, name, parameters: Some(self.aggregate_parameters()?) });
+        }
         let has_list = self.parser.peek_token_ref().token == Token::LParen;
         let parameters = has_list.then(|| self.parameter_list(false)).transpose()?;
         Ok(RoutineName { kind, name, parameters })
@@ -177,7 +180,7 @@ fn parse_lone_type(parser: &mut Parser<'_>) -> Result<WrittenType, ParserError> 
     }
 }
 
-fn parse_type(parser: &mut Parser<'_>) -> Result<WrittenType, ParserError> {
+pub(super) fn parse_type(parser: &mut Parser<'_>) -> Result<WrittenType, ParserError> {
     if parser.peek_nth_token_ref(1).token == Token::Period
         && let Some(column) = parser.maybe_parse(parse_column_type)?
     {
