@@ -26,7 +26,6 @@ async fn objects_of_postgres_work_as_before() {
         "aggregate public.total",
         "type public.pair",
         "view public.words",
-        "row security of",
         "place: it becomes text",
         "attribute CREATEDB of role visitor",
         "predefined roles of namesake",
@@ -46,7 +45,7 @@ async fn objects_of_postgres_work_as_before() {
     }
     assert_eq!(
         answer(&target, "SELECT has_table_privilege('visitor', 'secret_notes', 'SELECT'), has_table_privilege('namesake', 'rain', 'SELECT')").await,
-        "f|f"
+        "t|f"
     );
     assert_output(
         &cluster.run(&command[..4]),
@@ -162,6 +161,71 @@ async fn a_resumed_import_ends_at_its_last_snapshot() {
     assert_output(&import(), 0, &["imported 4,000 rows"]);
     let sums = "SELECT count(*), sum(n), min(x) FROM keyed; SELECT count(*), sum(n) FROM paged";
     assert_eq!(answer(&target, sums).await, answer(&source, sums).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_further_run_skips_only_proven_pieces() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    answer(&source, "CREATE DATABASE node").await;
+    let node = server.connect_to("node").await;
+    for client in [&source, &node] {
+        answer(
+            client,
+            &format!("SET track_counts = off; {} RESET search_path", script("timescale")),
+        )
+        .await;
+    }
+    let cluster = Cluster::start(1, 1);
+    let target = cluster.connect("a1").await;
+    let lines = include_str!("../import/further_runs.txt").lines();
+    for (verb, rest) in lines.filter_map(|line| line.split_once(' ')) {
+        match verb {
+            "#" => {}
+            "source" => source.batch_execute(rest).await.expect(rest),
+            "node" => node.batch_execute(rest).await.expect(rest),
+            "target" => target.batch_execute(rest).await.expect(rest),
+            "alike" => assert_eq!(answer(&target, rest).await, answer(&source, rest).await),
+            "import" => {
+                let parts: Vec<&str> = rest.split(" | ").collect();
+                let options = parts[0].replace("NODE", &server.url_of("node"));
+                let command = format!("import {} --piece-mib 1 {options}", server.url());
+                let output = cluster.run(&command.split(' ').collect::<Vec<_>>());
+                assert_output(&output, parts[1].parse().expect("an exit code"), &parts[2..]);
+            }
+            _ => panic!("unknown verb {verb}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_table_is_more_open_than_at_the_source() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    answer(&source, &script("row_security")).await;
+    let cluster = Cluster::start(1, 1);
+    let target = cluster.connect("a1").await;
+    let remarks = [
+        "policy everyone on public.bans: it could open",
+        "privileges of PUBLIC on table public.offers: it could open",
+        "lacks its membership",
+    ];
+    assert_output(&cluster.run(&["import", &server.url()]), 0, &remarks);
+    for role in ["ann", "bob", "keeper", "auditor"] {
+        let query = format!("SET ROLE {role}; TABLE bills ORDER BY 1; TABLE large; RESET ROLE");
+        assert_eq!(answer(&target, &query).await, answer(&source, &query).await, "{role}");
+    }
+    let closed = "SET ROLE bob; TABLE memos; SELECT reloptions FROM pg_class WHERE relname = 'large'; RESET ROLE";
+    assert_eq!(answer(&target, closed).await, answer(&source, closed).await);
+
+    // The other tools fail rather than leave rows out.
+    answer(&target, "CREATE ROLE saver LOGIN IN ROLE pg_read_all_data").await;
+    let dir = tempfile::tempdir().expect("a directory");
+    for (name, words) in [("backup", "create"), ("export", "--table bills")] {
+        let command = format!("{name} {words} --role saver --to {}/{name}", dir.path().display());
+        let output = cluster.run(&command.split(' ').collect::<Vec<_>>());
+        assert_output(&output, 1, &["row-level security"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

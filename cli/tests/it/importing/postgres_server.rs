@@ -59,16 +59,24 @@ impl PostgresServer {
     }
 
     pub(super) fn url(&self) -> String {
+        self.url_of("postgres")
+    }
+
+    pub(super) fn url_of(&self, database: &str) -> String {
         format!(
-            "postgresql://postgres@/postgres?host={}&port={}",
+            "postgresql://postgres@/{database}?host={}&port={}",
             self.dir.path().display(),
             self.port
         )
     }
 
     pub(super) async fn connect(&self) -> Client {
+        self.connect_to("postgres").await
+    }
+
+    pub(super) async fn connect_to(&self, database: &str) -> Client {
         let (client, connection) =
-            tokio_postgres::connect(&self.url(), NoTls).await.expect("it runs");
+            tokio_postgres::connect(&self.url_of(database), NoTls).await.expect("it runs");
         hypertide_proto::tls::attend(client, connection)
     }
 

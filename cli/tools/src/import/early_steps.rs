@@ -31,16 +31,14 @@ pub(super) async fn record_routines(
     Ok(())
 }
 
-/// Builds the keys and indexes. The last run tries again those that fail here, and reports them.
+/// Builds the keys and indexes, and adds new routines and row security.
+/// The last run tries again those that fail here, and reports them.
 pub(super) async fn create_keys(
     target: &Client,
     catalog: &SourceCatalog,
     progress: &ImportProgress,
 ) -> anyhow::Result<()> {
-    let keys = catalog
-        .steps
-        .iter()
-        .filter(|step| step.stage == Stage::Keys && !progress.left_out.contains(&step.label));
+    let keys = catalog.steps.iter().filter(|step| !progress.left_out.contains(&step.label));
     let steps = keys.filter_map(|step| {
         let record = record_step(step, &catalog.removals.get(&step.label)?.sql);
         Some(Step { sql: format!("{}; {record}", step.sql), ..step.clone() })
