@@ -30,6 +30,7 @@ pub mod predicate;
 pub mod process_usage;
 pub mod routine;
 pub mod row_lock;
+pub mod row_security;
 pub mod running_clock;
 pub mod schema;
 pub mod scram;

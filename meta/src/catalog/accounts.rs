@@ -8,4 +8,5 @@ pub(super) mod membership;
 pub(super) mod ownership;
 pub(super) mod revocation;
 pub(super) mod role;
+pub(super) mod row_security;
 pub(super) mod token;

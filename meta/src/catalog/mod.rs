@@ -46,6 +46,9 @@ pub use accounts::{
     membership::{DATABASE_OWNER, MembershipChange, RoleMembership},
     revocation::RevocationTarget,
     role::{Privilege, Role, RoleChange, RoleFlag, RoleId, SUPERUSER, Verifier},
+    row_security::{
+        POLICIES_MAX, PolicyCondition, RowPolicy, RowSecurity, SecurityChange, TablePolicy,
+    },
     token::{Digest, Token},
 };
 pub use archive::{
@@ -116,6 +119,7 @@ pub use row::Changes;
 pub use row_kinds::{Catalog, RowKey};
 pub use transactions::{
     key_removals::{CheckedKeys, KeyClasses, KeyRemovals},
+    notifications::{Notification, SentNotifications},
     staged::{IdCounts, LastIds, StagedChange, StagedCommit},
     txn::{Decided, Tail, Write},
 };

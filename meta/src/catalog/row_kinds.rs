@@ -1,7 +1,7 @@
 //! The kinds of catalog rows. One line of the table at the end declares a kind; the catalog's map, the key, the stored
 //! form, raft snapshots and the copy for data nodes all derive from it.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use hypertide_proto::ids::{
     AccessId, Boot, CertificateId, ChunkId, JobId, NodeId, TableId, TxnId, WriteId,
@@ -10,7 +10,8 @@ use imbl::OrdMap;
 
 use super::{
     AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey,
-    LockQueue, Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
+    LockQueue, Order, Role, RoleId, SentNotifications, Sequence, SequencePosition, Table, Tail,
+    Token, View, Write,
     accounts::{grants::ObjectGrants, login_settings::LoginSettings},
     archive::{Archive, DroppedChunk, Line, Tiering},
     index::Index,
@@ -225,4 +226,6 @@ catalog_rows! {
     36 => Dropped(chunk: ChunkId), dropped_chunks: DroppedChunk, Omitted;
     /// Chunks that are cold, or on their way there or back.
     37 => Tiering(chunk: ChunkId), tierings: Tiering, Omitted;
+    /// The newest notifications.
+    38 => Notifications(position: u64), notifications: Arc<SentNotifications>, Omitted;
 }

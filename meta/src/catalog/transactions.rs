@@ -2,6 +2,7 @@
 
 pub(super) mod commit;
 pub(super) mod key_removals;
+pub(super) mod notifications;
 pub(super) mod retention;
 pub(super) mod staged;
 pub(super) mod txn;

@@ -23,6 +23,7 @@ pub(crate) mod exported_snapshots;
 pub(crate) mod foreign_keys;
 pub(crate) mod frame;
 mod notice;
+pub(crate) mod notifications;
 pub(crate) mod plan_query;
 pub(crate) mod point_changes;
 mod prepared;
@@ -32,6 +33,7 @@ pub(crate) mod roles;
 mod routine_bodies;
 pub(crate) mod routine_code;
 pub mod routines;
+mod row_security;
 pub(crate) mod sequences;
 mod server_access;
 mod session_functions;
@@ -87,6 +89,7 @@ pub struct Session {
     pub(crate) temp_schema: Option<database::TempSchema>,
     pub(crate) routines: routines::SessionRoutines,
     notices: Vec<Notice>,
+    pub(crate) listener: notifications::ChannelListener,
     /// Hash of the TRUNCATE and DROP statements since the write id was set.
     removals_hash: u128,
     /// Log index of the session's last change, for `hypertide.read_consistency = session`.
@@ -158,6 +161,7 @@ impl Session {
             temp_schema: None,
             routines: routines::SessionRoutines::default(),
             notices: Vec::new(),
+            listener: Default::default(),
             removals_hash: 0,
             last_index: 0,
             barriers: BarrierCoverage::default(),

@@ -24,10 +24,10 @@ use hypertide_meta::{
     Image,
     catalog::{
         AccessList, AclObject, Catalog, DEFAULT_CHUNK_SCHEMA, Privilege, Relation, Role, RoleFlag,
-        RoleId, Routine, TEMP_SCHEMA, Table,
+        RoleId, Routine, RowSecurity, TEMP_SCHEMA, Table,
     },
 };
-use hypertide_proto::{acl::AclMode, tls::ClientCertificate};
+use hypertide_proto::{acl::AclMode, row_security::ViewOption, tls::ClientCertificate};
 
 pub use self::object::{ChangeRights, Object, Right};
 use crate::Error;
@@ -43,6 +43,8 @@ pub struct Rights {
     /// The role, without its password.
     role: Role,
     origin: TextOrigin,
+    /// True if FORCE ROW LEVEL SECURITY has no effect.
+    ignores_force: bool,
 }
 
 /// The author of the SQL text whose names are checked.
@@ -70,6 +72,7 @@ impl Rights {
             image: Arc::clone(image),
             role: Role { password: None, ..role },
             origin: TextOrigin::Client,
+            ignores_force: false,
         }
     }
 
@@ -95,12 +98,18 @@ impl Rights {
         Ok(Self::of_role(image, role))
     }
 
-    /// Returns the rights with which the stored texts of a relation run: those of its owner.
+    /// Returns the rights with which the stored texts of a relation run: those of its owner, unless it has `security_invoker`.
     pub fn of_owner(&self, relation: Relation<'_>) -> Self {
         let origin =
             if self.origin == TextOrigin::Server { self.origin } else { TextOrigin::Stored };
+        let view = if let Relation::View(view) = relation { Some(view) } else { None };
+        if view.is_some_and(|view| view.query.options.contains(&ViewOption::Invoker)) {
+            return Self { origin, ..self.clone() };
+        }
+        // A continuous aggregate sums up all rows.
+        let ignores_force = view.is_some_and(|view| view.cagg.is_some());
         match self.access_list(relation.into()) {
-            Some(list) => Self { origin, ..Self::of_name(&self.image, &list.owner) },
+            Some(list) => Self { origin, ignores_force, ..Self::of_name(&self.image, &list.owner) },
             // Only a snapshot still has the relation.
             None => self.clone(),
         }
@@ -109,6 +118,30 @@ impl Rights {
     /// Returns the rights for a query that the server has written.
     pub fn for_server(&self) -> Self {
         Self { origin: TextOrigin::Server, ..self.clone() }
+    }
+
+    /// Returns the rights for work that needs all rows of the role's own tables.
+    pub fn without_force(&self) -> Self {
+        Self { ignores_force: true, ..self.clone() }
+    }
+
+    /// Returns the row security of a table if the role must obey it. Like grants, it is the newest one.
+    pub fn row_security<'a>(&'a self, table: &'a Table) -> Option<&'a RowSecurity> {
+        if self.role.superuser
+            || self.origin == TextOrigin::Server
+            || self.role.flags.contains(&RoleFlag::BypassRls)
+        {
+            return None;
+        }
+        let security = &self.catalog().table(table.id).unwrap_or(table).security;
+        let applies = security.is_enabled
+            && ((security.is_forced && !self.ignores_force) || !self.owns(Object::Table(table)));
+        applies.then_some(security)
+    }
+
+    /// Returns true if errors and statistics may show any value of a table.
+    pub fn reads_all_rows(&self, table: &Table) -> bool {
+        self.allows(Right::Read, Object::Table(table)) && self.row_security(table).is_none()
     }
 
     /// Returns the name of the role.

@@ -326,6 +326,11 @@ impl Backend {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns true for a connection of the PostgreSQL protocol.
+    pub fn speaks_postgres(&self) -> bool {
+        self.protocol != Protocol::Flight
+    }
+
     /// Returns the backend with its present activity.
     pub fn report(&self) -> BackendReport {
         let Self { pid, role_id, protocol, client, began, .. } = *self;

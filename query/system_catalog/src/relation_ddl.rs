@@ -46,6 +46,7 @@ pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
     }
     statements.extend(views_and_routines(catalog, order.waiting.into_values().collect()));
     statements.extend(privileges::statements(catalog));
+    statements.extend(view_query::policy_text::statements(catalog));
     statements.extend(super::job_ddl::backup_statements(catalog));
     statements
 }
@@ -87,7 +88,13 @@ fn view_statements(catalog: &Catalog, view: AnyView<'_>) -> Vec<String> {
     let query = view_query::current_text(catalog, view);
     let mut statements = match view.relation.kind() {
         "view" => {
-            vec![format!("CREATE OR REPLACE VIEW {}{columns} AS {query}", name_of(view.relation))]
+            let options =
+                Vec::from_iter(view.query.options.iter().map(|own| own.name())).join(", ");
+            let options = if options.is_empty() { options } else { format!(" WITH ({options})") };
+            vec![format!(
+                "CREATE OR REPLACE VIEW {}{columns}{options} AS {query}",
+                name_of(view.relation)
+            )]
         }
         _ => materialized::create_statements(catalog, view, &columns, &query),
     };

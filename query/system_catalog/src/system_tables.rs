@@ -89,6 +89,8 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_matviews", None, Any, &FromImage(tables::materialized_list)),
     table(PG_CATALOG, "pg_namespace", Some(PG_NAMESPACE), Any, &FromImage(database::namespaces)),
     table(PG_CATALOG, "pg_operator", Some(2617), Any, &FromImage(routines::operators)),
+    table(PG_CATALOG, "pg_policies", None, Any, &FromImage(roles::policies::policy_list)),
+    table(PG_CATALOG, "pg_policy", None, Any, &FromImage(roles::policies::policies)),
     table(PG_CATALOG, "pg_proc", Some(PG_PROC), Any, &FromSession(routines::procedures)),
     table(PG_CATALOG, "pg_rewrite", Some(PG_REWRITE), Any, &FromImage(sequences::rules)),
     table(PG_CATALOG, "pg_roles", None, Any, &FromImage(roles::roles)),

@@ -17,6 +17,7 @@ use hypertide_meta::{
 };
 use hypertide_proto::{
     ids::NodeId,
+    row_security::SecuritySwitch,
     schema::{CheckConstraint, Column, ColumnType, Generated, Key},
     time::{DAY_MICROS, TimeRange},
 };
@@ -27,7 +28,7 @@ use hypertide_sql::{
 
 use super::{
     indexes::constraint_keys, job_ddl::job_statements, relation_ddl, routine_ddl, row_expression,
-    user_routines::named_routines, user_types,
+    user_routines::named_routines, user_types, view_query::policy_text::switch_statement,
 };
 
 const SECOND_MICROS: i64 = 1_000_000;
@@ -61,6 +62,12 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
         .chain(storage_clauses::alter_statement(table, image.catalog.storage_hints(table.id)));
     let mut all: Vec<Definition> = all.map(early).collect();
     all.extend(hypertable_statements(image, table).into_iter().map(early));
+    all.extend(
+        table
+            .security
+            .is_enabled
+            .then(|| early(switch_statement(table, SecuritySwitch::Enable(true)))),
+    );
     all.extend(compressed(image, table).into_iter().map(late));
     all.extend(needed_later.into_iter().chain(late_checks(&image.catalog, table)).map(late));
     all.extend(late_defaults(&image.catalog, table).into_iter().map(late));

@@ -9,13 +9,14 @@
 //! a is renamed to b, c added    SELECT * FROM (SELECT b AS a FROM public.u) AS t
 //! ```
 
+pub mod policy_text;
 pub mod warnings;
 
 use hypertide_meta::{
     Image,
     catalog::{AnyView, Catalog, Relation, TEMP_SCHEMA, ViewSource},
 };
-use hypertide_proto::{ids::TableId, schema::ColumnReference};
+use hypertide_proto::{ids::TableId, row_security::ViewOption, schema::ColumnReference};
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::schema::ViewDefinition,
@@ -50,7 +51,11 @@ pub fn definition<'a>(
 ) -> Result<ViewDefinition, Error> {
     let view: AnyView<'_> = view.into();
     let columns = view.query.columns.iter().map(|column| column.name.clone()).collect();
-    definition_of_text(view.relation.schema(), columns, &current_text(catalog, view))
+    let is_barrier = view.query.options.contains(&ViewOption::Barrier);
+    Ok(ViewDefinition {
+        is_barrier,
+        ..definition_of_text(view.relation.schema(), columns, &current_text(catalog, view))?
+    })
 }
 
 /// Defines a view by the text of its query.
@@ -61,7 +66,7 @@ pub fn definition_of_text(
 ) -> Result<ViewDefinition, Error> {
     let query = parse_query(text)?;
     let expressions = check_expressions(&Ast::Query(Box::new(query.clone())))?;
-    Ok(ViewDefinition { schema: schema.to_owned(), columns, query, expressions })
+    Ok(ViewDefinition { schema: schema.to_owned(), columns, query, expressions, is_barrier: false })
 }
 
 /// Returns a text that has the meaning of the view's query in this catalog.

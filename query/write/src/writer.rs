@@ -27,7 +27,7 @@ pub use delete_lists::ListedParts;
 use hypertide_distributed::OwnRows;
 use hypertide_meta::{
     Image, OpenTxn,
-    catalog::{Chunk, Fold, LockClaim, MemberWrite, Reject, Table},
+    catalog::{Chunk, Fold, LockClaim, MemberWrite, Reject, SentNotifications, Table},
 };
 use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
@@ -188,6 +188,8 @@ pub struct Writer {
     member_writes: Vec<MemberWrite>,
     /// The locks of the session, without which the transaction must not commit.
     pub locks: Option<Box<LockClaim>>,
+    /// The notifications that the commit sends.
+    pub notifications: Option<Arc<SentNotifications>>,
     /// The catalog with which the rows were built, if [`Writer::commit_in_group`] has to confirm it by a read barrier.
     pub unconfirmed: Option<Arc<Image>>,
     /// The keys that foreign keys have to check at the commit.
@@ -234,6 +236,7 @@ impl Writer {
             repeats_reads: false,
             fold: None,
             member_writes: Vec::new(),
+            notifications: None,
             locks: None,
             unconfirmed: None,
             references: NotedKeys::default(),

@@ -54,6 +54,13 @@ impl Catalog {
         {
             return Err(Reject::RoleInUse { role: name.to_owned(), what });
         }
+        let mut policies = self.all_tables().flat_map(Table::policies);
+        if let Some(own) = policies.find(|own| own.policy.roles.iter().any(|role| role == name)) {
+            return Err(Reject::HasDependents {
+                object: format!("role {name}"),
+                dependents: vec![own.to_string()],
+            });
+        }
         let names_role = |row: &&ObjectGrants| {
             row.owner == name
                 || row

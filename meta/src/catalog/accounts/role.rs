@@ -85,7 +85,7 @@ pub enum RoleFlag {
     CreateRole,
     /// Only recorded, since there is no replication protocol.
     Replication,
-    /// Only recorded, since there is no row security.
+    /// No policy applies to the role.
     BypassRls,
 }
 

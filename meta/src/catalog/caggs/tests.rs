@@ -107,7 +107,7 @@ impl TestLog {
         };
         let new = NewCagg {
             header: header(name),
-            query: ViewQuery { text: String::new(), columns: Vec::new(), sources: vec![read] },
+            query: ViewQuery { sources: vec![read], ..ViewQuery::default() },
             source: self.catalog.cagg(relation).map_or(relation, |lower| lower.cagg.store),
             bucket_width: WIDTH,
             incremental: true,

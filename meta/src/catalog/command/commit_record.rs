@@ -1,6 +1,6 @@
 //! The commit record of a transaction.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use hypertide_proto::{
     ids::{ChunkId, Epoch, Rid, TableId, TxnId, WriteId},
@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{CheckedKeys, Fold, LockClaim};
+use crate::catalog::{CheckedKeys, Fold, LockClaim, SentNotifications};
 
 /// The record that commits a transaction: the chunks that it changes, and the replicas that acknowledged its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,9 @@ pub struct CommitRecord {
     /// The keys that the rows reference, by their tables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checked_keys: BTreeMap<TableId, CheckedKeys>,
+    /// The notifications that the commit sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notifications: Option<Arc<SentNotifications>>,
 }
 
 impl CommitRecord {
@@ -52,6 +55,7 @@ impl CommitRecord {
             member_writes: Vec::new(),
             locks: None,
             checked_keys: BTreeMap::new(),
+            notifications: None,
         }
     }
 }

@@ -165,14 +165,14 @@ impl Command {
             }
             Self::Commit(record) => {
                 let items = record.parts.len() + record.member_writes.len();
-                repeatable(record.since()).add_bytes(ITEM_BYTES * items + record.lock_bytes())
+                repeatable(record.since()).add_bytes(ITEM_BYTES * items + record.extra_bytes())
             }
             // The version of each change was checked when it was staged.
             Self::CommitStaged(commit) => {
                 let changes: usize = commit.changes.iter().map(StagedChange::bytes).sum();
                 repeatable(commit.record.since())
                     .add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
-                    .add_bytes(commit.record.lock_bytes())
+                    .add_bytes(commit.record.extra_bytes())
             }
             Self::Progress { applied, .. } => {
                 repeatable(UNVERSIONED).add_bytes(2 * NUMBER_BYTES * applied.len())
@@ -354,11 +354,15 @@ impl TableEffect {
 }
 
 impl CommitRecord {
-    fn lock_bytes(&self) -> usize {
+    fn extra_bytes(&self) -> usize {
         self.locks.as_ref().map_or(0, |claim| encode(claim).len())
+            + self.notifications.as_ref().map_or(0, |sent| sent.bytes())
     }
 
     fn since(&self) -> ClusterVersion {
+        if self.notifications.is_some() {
+            return ClusterVersion::APPLICATIONS;
+        }
         if self.locks.is_some() || !self.checked_keys.is_empty() {
             return ClusterVersion::LOCKS;
         }
@@ -406,6 +410,10 @@ impl TableChange {
                 let staged = staged(ClusterVersion::ROUTINES).add_bytes(encode(change).len());
                 return CommandProperties { effect: Alters, ..staged };
             }
+            Self::Security(change) => {
+                let staged = staged(ClusterVersion::APPLICATIONS).add_bytes(encode(change).len());
+                return CommandProperties { effect: Alters, ..staged };
+            }
             Self::EnableForeignKeys(_) => (ClusterVersion::ROUTINES, Alters, Keeps),
             Self::ValidateForeignKey(_) => (ClusterVersion::LOCKS, Alters, Keeps),
             Self::BeginTrial(_) | Self::EndTrial(_) => {
@@ -419,7 +427,12 @@ impl TableChange {
 impl RelationChange {
     fn properties(&self) -> CommandProperties<'_> {
         match self {
-            Self::CreateView { query, .. } => staged(UNVERSIONED).add_bytes(query.text.len()),
+            Self::CreateView { query, .. } => staged(if query.options.is_empty() {
+                UNVERSIONED
+            } else {
+                ClusterVersion::APPLICATIONS
+            })
+            .add_bytes(query.text.len()),
             Self::Cagg(CaggChange::Create(new)) => match new.partials() {
                 Some(id) => staged(new.since()).on_table(id, TableEffect::Alters),
                 None => staged(new.since()),

@@ -43,6 +43,8 @@ pub enum TextPlace {
     ParameterDefault(usize),
     /// The condition of the trigger of this name.
     Trigger(String),
+    /// The conditions of the policy of this name.
+    Policy(String),
 }
 
 /// A text with another one of the same meaning.
@@ -161,6 +163,12 @@ impl DefiningRows {
         for trigger in &mut table.triggers {
             if let Some(RowExpression { text, columns }) = &mut trigger.rule.condition {
                 visit(TextPlace::Trigger(trigger.name.clone()), text, columns);
+            }
+        }
+        for (name, policy) in &mut table.security.policies {
+            for condition in policy.using.iter_mut().chain(&mut policy.check) {
+                let RowExpression { text, columns } = &mut condition.expression;
+                visit(TextPlace::Policy(name.clone()), text, columns);
             }
         }
         for key in &mut table.columns.keys {

@@ -17,8 +17,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, CheckTiming, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule, Table,
-    TriggerChange,
+    Catalog, CheckTiming, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule,
+    SecurityChange, Table, TriggerChange,
     apply::Step,
     relations::table::{check_name, invalid_schema},
 };
@@ -135,6 +135,8 @@ pub enum TableChange {
     Trigger(String, TriggerChange),
     /// Turns the foreign keys from and to the table on or off, for changes of its own rows.
     EnableForeignKeys(bool),
+    /// Changes its row security.
+    Security(SecurityChange),
 }
 
 impl fmt::Display for TableChange {
@@ -157,6 +159,7 @@ impl fmt::Display for TableChange {
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
             Self::Trigger(name, change) => write!(f, "trigger {name} {change}"),
             Self::EnableForeignKeys(is_enabled) => write!(f, "enable foreign keys {is_enabled}"),
+            Self::Security(_) => write!(f, "row security"),
             Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
             Self::AddReferrer(child) => write!(f, "add referrer {child}"),
@@ -267,6 +270,7 @@ impl Catalog {
                 self.enable_foreign_keys(table, *is_enabled);
                 Ok(())
             }
+            TableChange::Security(change) => self.change_security(table, change),
             TableChange::ValidateCheck(check) => table.validate_check(check),
             TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
@@ -431,6 +435,7 @@ impl Table {
             || self.columns.keys.iter().any(is_new)
             || self.has_stricter_domains(before)
             || self.has_new_triggers(before)
+            || (self.security.is_enabled && self.security != before.security)
             || (self.disabled_keys.is_empty() && !before.disabled_keys.is_empty())
             || self.foreign_key_added_in(self.version).is_some()
             || self.referenced_by.len() > before.referenced_by.len()

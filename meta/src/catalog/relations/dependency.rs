@@ -82,6 +82,13 @@ impl Catalog {
             }
             let routines = self.all_routines().filter(|user| user.uses_relation(relation.id()));
             dependents.extend(routines.map(ToString::to_string));
+            let policies = self.policies_reading(&[relation.id()]);
+            dependents.extend(
+                policies
+                    .iter()
+                    .filter(|own| !dropped.contains(&own.table.id))
+                    .map(ToString::to_string),
+            );
             let links = self.foreign_keys_to(relation.id());
             let links = links.iter().filter(|link| !dropped.contains(&link.child.id));
             dependents.extend(links.map(ToString::to_string));
@@ -107,6 +114,8 @@ impl Catalog {
             let mut dependents: Vec<String> = views.map(|view| view.relation.to_string()).collect();
             let routines = self.all_routines().filter(|user| user.uses_column(before.id, stored));
             dependents.extend(routines.map(ToString::to_string));
+            dependents
+                .extend(self.policies_reading_column(before.id, stored).map(|own| own.to_string()));
             let generated = after.columns.columns.iter();
             let generated = generated.filter(|other| {
                 other.generation_expression().is_some_and(|value| value.reads(stored))

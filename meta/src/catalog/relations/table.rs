@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
     Catalog, ConstraintTrial, ForeignKey, ForeignKeyId, Hypertable, MaterializedQuery, Outcome,
-    Reject, Trigger, apply::Step,
+    Reject, RowSecurity, Trigger, apply::Step,
 };
 
 /// Schema of tables that are created without one.
@@ -61,6 +61,9 @@ pub struct Table {
     /// The foreign keys from and to the table that DISABLE TRIGGER ALL has found. Changes of its rows ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disabled_keys: Vec<ForeignKeyId>,
+    /// Its policies.
+    #[serde(default, skip_serializing_if = "RowSecurity::is_unused")]
+    pub security: RowSecurity,
     /// The replication factor of a reference table, as far as there are data nodes; `None` for a replica on each of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u16>,
@@ -150,6 +153,7 @@ impl Catalog {
             replaced_up_to: None,
             triggers: Vec::new(),
             disabled_keys: Vec::new(),
+            security: Default::default(),
             copies: self.has_zones().then(|| self.default_copies()),
             dropped: Vec::new(),
             kind: TableKind::Reference,

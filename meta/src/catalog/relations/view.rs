@@ -1,6 +1,8 @@
 //! Views. The catalog keeps the text of a query and the columns that it reads; access nodes give it its meaning.
 
-use hypertide_proto::{ids::TableId, schema::ColumnReference};
+use std::collections::BTreeSet;
+
+use hypertide_proto::{ids::TableId, row_security::ViewOption, schema::ColumnReference};
 use serde::{Deserialize, Serialize};
 
 use super::{Relation, RelationHeader};
@@ -42,7 +44,7 @@ impl<'a> From<&'a View> for AnyView<'a> {
 }
 
 /// The query of a view.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Default, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ViewQuery {
     /// SQL text. It names each relation with its schema, as it was called when the view was defined.
@@ -51,6 +53,9 @@ pub struct ViewQuery {
     pub columns: Vec<ViewColumn>,
     /// The relations that the text names, without those of the system.
     pub sources: Vec<ViewSource>,
+    /// The options of an ordinary view.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub options: BTreeSet<ViewOption>,
 }
 
 /// A column of a view.

@@ -52,7 +52,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     });
     let view =
         ("[a-f]", vec(source, 0..3), any::<bool>()).prop_map(|(name, sources, or_replace)| {
-            let query = ViewQuery { text: String::new(), columns: Vec::new(), sources };
+            let query = ViewQuery { sources, ..ViewQuery::default() };
             RelationChange::CreateView { header: header(&name), query, or_replace }
         });
     let owner =

@@ -72,6 +72,7 @@ impl Catalog {
 
         let links = record.parts.iter().map(|part| self.append(part, step)).collect();
         self.record_erases(record, step);
+        record.notifications.iter().for_each(|sent| self.queue_notifications(sent, step));
         job.into_iter().for_each(|(id, _)| self.note_job_commit(id, step));
         record.locks.iter().for_each(|claim| self.release_locks(&claim.ending, step));
         record.fold.iter().for_each(|fold| self.apply_fold(fold, step));

@@ -109,7 +109,12 @@ pub(crate) async fn define(frame: &Frame, view: &ViewQuery) -> Result<CaggLayout
     }
     // The bodies of its functions must mean the same as in a refresh, whatever the search path is.
     let frame = &frame.with_stored_names();
-    let (mut bound, _) = bind_defining_query(frame, &parse_query(&view.text)?, Vec::new()).await?;
+    let (mut bound, _) = bind_defining_query(
+        &frame.without_forced_policies(),
+        &parse_query(&view.text)?,
+        Vec::new(),
+    )
+    .await?;
     let groups = below_row_operators(&mut bound.relation).clone();
     let query = BucketedQuery::of_view(&mut bound.relation, &[], &fixed_environment())?;
     check_immutable(&query.bucket.1, &groups)?;

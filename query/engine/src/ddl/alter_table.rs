@@ -167,6 +167,10 @@ async fn alter_table(
     let grouping =
         key_dependents::find_cascading(session, frame, table, &after, operations).await?;
     let checks = new_checks(frame, table, operations, after).await?;
+    let policies = cascading.iter().chain(&generated).flat_map(|own| {
+        frame.snapshot.image.catalog.policies_reading_column(table.id, own.stored_name())
+    });
+    drops.extend(objects::policy::drop_dependent(session, policies.collect()));
     drops.extend(drop_reading_views(
         session,
         frame,

@@ -141,6 +141,7 @@ async fn define<'a>(
         replaced_up_to: None,
         triggers: Vec::new(),
         disabled_keys: Vec::new(),
+        security: Default::default(),
         copies: None,
         dropped: Vec::new(),
         kind,

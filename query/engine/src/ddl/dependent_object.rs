@@ -94,6 +94,10 @@ impl DependentObject {
                 format!("trigger {name} on {relation}"),
                 format!("DROP TRIGGER IF EXISTS {} ON {target}", quoted(name)),
             ),
+            TextPlace::Policy(name) => (
+                format!("policy {name} on {relation}"),
+                format!("DROP POLICY IF EXISTS {} ON {target}", quoted(name)),
+            ),
             TextPlace::Generated(name) => return Self::of_column(relation, name),
         };
         Self { title, statement }

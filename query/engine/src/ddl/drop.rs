@@ -15,6 +15,7 @@ use sqlparser::ast::{CascadeOption, ObjectName, Truncate, TruncateIdentityOption
 use super::{
     foreign_keys, materialized,
     new_constraints::newest_frame,
+    objects::policy,
     objects::user_type::domain::redefine_command,
     routines::dependents::{cascade_to_routines, needs_any},
 };
@@ -83,6 +84,7 @@ pub(crate) async fn run(
             note_cascade(session, reader.relation);
             ids.push(reader.id);
         }
+        commands = policy::drop_dependent(session, catalog.policies_reading(&ids));
     } else if relations.cascade {
         commands = cascade(session, catalog, &ids)?;
     }
@@ -213,15 +215,18 @@ pub(super) fn drop_readers(
     (!ids.is_empty()).then(|| relation_command(RelationChange::DropViews(ids)))
 }
 
-/// Returns the commands that drop the views, foreign keys and defaults which depend on relations.
+/// Returns the commands that drop the policies, views, foreign keys and defaults which depend on relations.
 pub(super) fn cascade(
     session: &mut Session,
     catalog: &Catalog,
     ids: &[TableId],
 ) -> Result<Vec<Command>, Error> {
     let dropped = catalog.with_owned_sequences(ids);
-    let mut commands: Vec<Command> =
-        drop_readers(session, catalog, &catalog.dependent_views(&dropped)).into_iter().collect();
+    let views = catalog.dependent_views(&dropped);
+    let mut policies = catalog.policies_reading(&dropped);
+    policies.extend(catalog.policies_reading(&Vec::from_iter(views.iter().map(|view| view.id))));
+    let mut commands = policy::drop_dependent(session, policies);
+    commands.extend(drop_readers(session, catalog, &views));
     commands.extend(foreign_keys::drop_dependent(session, &catalog.foreign_keys_into(ids)));
     let called = dropped
         .iter()

@@ -266,7 +266,12 @@ pub(super) async fn find_row(
         "SELECT {values} FROM {} WHERE {clauses} LIMIT 1",
         qualified(&table.schema, &table.name)
     );
-    let plan = plan_query::plan_query(frame, &parser::one_statement(&sql)?, &[]).await?;
+    let plan = plan_query::plan_query(
+        &frame.without_forced_policies(),
+        &parser::one_statement(&sql)?,
+        &[],
+    )
+    .await?;
     Ok(plan.collect(&frame.ctx).await?.into_iter().find(|batch| batch.num_rows() > 0))
 }
 

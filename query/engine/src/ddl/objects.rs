@@ -7,6 +7,7 @@ pub(crate) mod drop_owned;
 pub(super) mod extension;
 mod index;
 mod no_effect;
+pub(super) mod policy;
 pub(super) mod schema;
 pub(crate) mod temporary;
 pub(super) mod trigger;
@@ -26,6 +27,7 @@ use super::find_or_skip;
 use crate::{Session, session::Frame, statements::role};
 
 /// Runs the statement.
+#[expect(clippy::too_many_lines, reason = "an arm for each kind of statement")]
 pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> Result<(), Error> {
     let frame = &session.frame().await?;
     match statement {
@@ -45,6 +47,13 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         }
         ObjectStatement::Trigger(statement) => {
             Box::pin(trigger::run(session, frame, statement)).await
+        }
+        ObjectStatement::Policy(statement) => {
+            Box::pin(policy::run(session, frame, statement)).await
+        }
+        ObjectStatement::SetViewOptions(name, options) => {
+            let Some(view) = find_altered(session, frame, "view", name)? else { return Ok(()) };
+            super::propose_change(session, super::view::set_options(view, options)?).await
         }
         ObjectStatement::CreateSchema(create) => schema::create(session, frame, create).await,
         ObjectStatement::SetSchemaOwner(name, owner) => {

@@ -1,6 +1,7 @@
 //! CREATE VIEW and ALTER VIEW.
 
 use hypertide_meta::catalog::{Relation, RelationChange, ViewColumn, ViewQuery};
+use hypertide_proto::row_security::ViewOption;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::match_catalog_columns,
@@ -35,6 +36,7 @@ pub(super) async fn define_query(
     sql: &str,
 ) -> Result<ViewQuery, Error> {
     let CreateView { columns, query, query_bytes, .. } = create;
+    let frame = &frame.without_forced_policies();
     let image = &frame.snapshot.image;
     let (mut bound, relation_starts) =
         plan_query::bind_defining_query(frame, query, Vec::new()).await?;
@@ -71,7 +73,12 @@ pub(super) async fn define_query(
     let columns = columns.collect::<Result<_, _>>()?;
     // A query that cannot be planned is refused now, not at its first use.
     plan_query::plan_bound(frame, bound, &[]).await?;
-    Ok(ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns })
+    Ok(ViewQuery {
+        sources: view_query::sources(&image.catalog, &text)?,
+        text,
+        columns,
+        options: create.options.iter().copied().collect(),
+    })
 }
 
 /// Returns the change that renames a view.
@@ -80,4 +87,19 @@ pub(super) fn rename(relation: Relation<'_>, to: &str) -> Result<RelationChange,
         Relation::View(view) => Ok(RelationChange::RenameView { view: view.id, to: to.to_owned() }),
         other => Err(Error::wrong_kind(other.name(), "view")),
     }
+}
+
+/// Returns the change that turns options of a view on or off.
+pub(super) fn set_options(
+    relation: Relation<'_>,
+    options: &[(ViewOption, bool)],
+) -> Result<RelationChange, Error> {
+    let (Relation::View(view), "view") = (relation, relation.kind()) else {
+        return Err(Error::wrong_kind(relation.name(), "view"));
+    };
+    let mut query = view.query.clone();
+    for &(option, is_on) in options {
+        _ = if is_on { query.options.insert(option) } else { query.options.remove(&option) };
+    }
+    Ok(RelationChange::CreateView { header: view.header.clone(), query, or_replace: true })
 }

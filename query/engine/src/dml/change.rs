@@ -243,11 +243,14 @@ async fn run_attempts(
     }
 }
 
-/// Returns true for an INSERT into a table without unique keys and triggers.
+/// Returns true for an INSERT into a table without unique keys, triggers and policies.
 fn adds_rows_only(ast: &Ast, table: &Table) -> bool {
-    let WriteNeeds { unique_keys, triggers, routing: _, row_rules: _, foreign_keys: _ } =
+    let WriteNeeds { unique_keys, triggers, policies, routing: _, row_rules: _, foreign_keys: _ } =
         WriteNeeds::of(table);
-    matches!(ast, Ast::Insert(insert) if insert.on.is_none()) && !unique_keys && !triggers
+    matches!(ast, Ast::Insert(insert) if insert.on.is_none())
+        && !unique_keys
+        && !triggers
+        && !policies
 }
 
 /// Returns true for an INSERT of a VALUES list without subqueries into a table without unique keys. If the local catalog lacks

@@ -192,9 +192,15 @@ impl<'a> InsertSink<'a> {
 
 /// Returns true if [`put_compiled`] can write the rows of a statement, which then reads no rows, not even to compare keys.
 pub(crate) fn only_appends(insert: &CompiledInsert) -> bool {
-    // The writer routes rows and notes their foreign keys.
-    let WriteNeeds { unique_keys, triggers: _, row_rules: _, routing: _, foreign_keys: _ } =
-        WriteNeeds::of(&insert.table);
+    // The writer routes rows and notes their foreign keys. A role that obeys policies has no compiled INSERT.
+    let WriteNeeds {
+        policies: _,
+        unique_keys,
+        triggers: _,
+        row_rules: _,
+        routing: _,
+        foreign_keys: _,
+    } = WriteNeeds::of(&insert.table);
     insert.conflict.is_none() && !unique_keys && !insert.fires_triggers
 }
 

@@ -132,6 +132,7 @@ async fn fitted(
             Some(array)
                 if table.columns.has_row_expressions()
                     || !table.triggers.is_empty()
+                    || table.security.is_enabled
                     || loaded.is_row_by_row()
                     || column.column_type.enum_oid().is_some() =>
             {

@@ -1,4 +1,4 @@
-//! Computes the generated columns of new rows, and tests them against domains and CHECK constraints.
+//! Computes the generated columns of new rows, and tests them against domains, CHECK constraints and policies.
 //!
 //! Every statement passes its new rows through [`enforce`] before it compares their keys or returns them.
 
@@ -9,10 +9,8 @@ use arrow::{
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::compiled_expression::ExecutionValues;
-use hypertide_runtime::{
-    Error,
-    access::{Object, Right, Rights},
-};
+use hypertide_proto::row_security::PolicyCommand;
+use hypertide_runtime::{Error, access::Rights};
 use hypertide_sql::{
     binder::statement::{Returning, RowRule},
     pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle},
@@ -45,6 +43,19 @@ pub(crate) async fn enforce(
 /// Like [`enforce`], for the new versions of rows with the columns `old`. As in PostgreSQL, a domain does not check a column that
 /// stays as it is.
 pub(crate) async fn enforce_changed(
+    frame: &Frame,
+    table: &Table,
+    old: &[ArrayRef],
+    rows: RecordBatch,
+) -> Result<RecordBatch, Error> {
+    let rows = apply_rules(frame, table, old, rows).await?;
+    let command = if old.is_empty() { PolicyCommand::Insert } else { PolicyCommand::Update };
+    frame.check_new_rows(table, command, &rows).await?;
+    Ok(rows)
+}
+
+/// Like [`enforce_changed`], without the policies.
+pub(crate) async fn apply_rules(
     frame: &Frame,
     table: &Table,
     old: &[ArrayRef],
@@ -229,7 +240,7 @@ impl RuledRows<'_> {
         );
         let error = Error::of("23514", message).on_constraint(table, name);
         // The row of an UPDATE has values that the statement does not name.
-        Err(match rights.allows(Right::Read, Object::Table(table)) {
+        Err(match rights.reads_all_rows(table) {
             true => {
                 error.with_detail(format_args!("Failing row contains ({}).", values.join(", ")))
             }

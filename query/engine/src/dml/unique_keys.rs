@@ -412,6 +412,7 @@ impl Keyed<'_> {
         }
         let (olds, news): (Vec<u32>, Vec<u32>) = pairs.iter().copied().unzip();
         let old = take_record_batch(old, &UInt32Array::from(olds.clone()))?;
+        self.frame.check_conflicting_rows(self.table, &old).await?;
         let excluded_rows = take_record_batch(new, &UInt32Array::from(news.clone()))?;
         let ConflictUpdate { rows, query, assigned, .. } = &update.clause;
         let conflicts = conflicts(&old, &excluded_rows)?;

@@ -31,6 +31,7 @@ use arrow::{
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
+use hypertide_proto::row_security::PolicyCommand;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::statement::{MatchingRows, MergeKind, MergedRows},
@@ -187,12 +188,30 @@ pub(crate) async fn merge(
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let new = RecordBatch::try_new(table.columns.to_arrow(), values)?;
         let old = if is(&[MergeKind::Insert]).true_count() == 0 { added.columns() } else { &[] };
-        let added = row_rules::enforce_changed(change.frame, table, old, new).await?;
-        if writer.needs_old_rows(table) || WriteNeeds::of(table).foreign_keys {
+        let added = row_rules::apply_rules(change.frame, table, old, new).await?;
+        if writer.needs_old_rows(table)
+            || table.security.is_enabled
+            || WriteNeeds::of(table).foreign_keys
+        {
             let old = |kind| filter_record_batch(batch, &is(&[kind]));
             let are_added = is(&[MergeKind::Update, MergeKind::Insert]);
             let new =
                 |kind| filter_record_batch(&added, filter(&is(&[kind]), &are_added)?.as_boolean());
+            if table.security.is_enabled {
+                let frame = change.frame;
+                frame
+                    .check_merged_rows(table, PolicyCommand::Delete, &old(MergeKind::Delete)?)
+                    .await?;
+                frame
+                    .check_merged_rows(table, PolicyCommand::Update, &old(MergeKind::Update)?)
+                    .await?;
+                frame
+                    .check_new_rows(table, PolicyCommand::Update, &new(MergeKind::Update)?)
+                    .await?;
+                frame
+                    .check_new_rows(table, PolicyCommand::Insert, &new(MergeKind::Insert)?)
+                    .await?;
+            }
             writer.note_deleted(table, &old(MergeKind::Delete)?).await?;
             writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?).await?;
             writer.note_inserted(table, &new(MergeKind::Insert)?).await?;

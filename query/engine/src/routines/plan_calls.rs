@@ -159,15 +159,15 @@ impl Frame {
         udf
     }
 
-    /// Returns the function by which the plans of this statement call `set_config`.
-    pub(crate) fn set_config_udf(&self) -> ScalarUDF {
-        self.link.sets_config.store(true, Ordering::Relaxed);
+    /// Returns the function by which the plans of this statement call `set_config` or `pg_notify`.
+    pub(crate) fn session_changing_udf(&self, name: &str) -> ScalarUDF {
+        self.link.changes_session.store(true, Ordering::Relaxed);
         let frame = self.clone();
         let apply = move |arguments: &[ArrayRef], rows: usize| {
             frame.call_from_plan(None, arguments, rows).map_err(DataFusionError::from)
         };
         CatalogFunction::routine_udf(
-            "set_config",
+            name,
             DataType::Utf8,
             Arc::new(apply),
             false,
@@ -176,7 +176,7 @@ impl Frame {
         )
     }
 
-    /// Blocks the plan's thread until a session has called a routine, or else `set_config`, for each row.
+    /// Blocks the plan's thread until a session has called a routine, or else a built-in function, for each row.
     fn call_from_plan(
         &self,
         code: Option<&Arc<RoutineCode>>,
@@ -380,7 +380,12 @@ pub(crate) async fn compute_ahead(
 }
 
 async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<ArrayRef, Error> {
-    let Some(code) = &batch.code else { return set_for_rows(session, &batch.arguments) };
+    let Some(code) = &batch.code else {
+        return match batch.arguments.as_slice() {
+            [channels, payloads] => notify_for_rows(session, channels, payloads),
+            arguments => set_for_rows(session, arguments),
+        };
+    };
     let routine = compile(&session.routines.shared, &session.engine, code)?;
     let mut memory = ValueMemory::new(session);
     let mut results = Vec::new();
@@ -404,6 +409,20 @@ async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<Array
         }
     }
     Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
+}
+
+fn notify_for_rows(
+    session: &mut Session,
+    channels: &ArrayRef,
+    payloads: &ArrayRef,
+) -> Result<ArrayRef, Error> {
+    let channels = cast(channels, &DataType::Utf8)?;
+    for (channel, payload) in
+        channels.as_string::<i32>().iter().zip(cast(payloads, &DataType::Utf8)?.as_string::<i32>())
+    {
+        session.notify(channel.unwrap_or_default(), payload.unwrap_or_default())?;
+    }
+    Ok(Arc::new(StringArray::from(vec![""; channels.len()])))
 }
 
 fn set_for_rows(session: &mut Session, arguments: &[ArrayRef]) -> Result<ArrayRef, Error> {

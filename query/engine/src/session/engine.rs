@@ -126,6 +126,8 @@ pub struct Engine {
     pub exported_snapshots: ExportedSnapshots,
     /// Connections and calls of clients.
     pub backends: Arc<Backends>,
+    /// The newest notifications that listeners know of.
+    pub notifications: Arc<super::notifications::QueueWatch>,
     /// Sessions and their waits for locks.
     pub waits: Arc<WaitRegistry>,
     /// Entries of the administrative functions for `pg_proc`.
@@ -202,6 +204,7 @@ impl Engine {
             refresh_queues,
             backoff: RefusalBackoff::default(),
             lone_rows: Arc::default(),
+            notifications: Arc::default(),
             append_queues: GroupQueues::new(node_runtime),
             edges: EdgeCache::default(),
             parent_keys: Arc::default(),

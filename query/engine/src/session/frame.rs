@@ -82,6 +82,8 @@ pub(crate) struct Frame {
     pub(super) has_stored_names: bool,
     /// True if each row of an INSERT counts as a statement of its own.
     pub(crate) is_batch: bool,
+    /// True if a constraint runs the statement, so that its rows need not pass policies.
+    pub(super) is_for_constraint: bool,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -159,6 +161,7 @@ impl Frame {
             zone: settings.zone(),
             keeps_sort_keys: false,
             has_stored_names: false,
+            is_for_constraint: false,
             literal_order: settings.date_order(),
             path: session.search_path(),
             engine: Arc::clone(engine),
@@ -276,6 +279,7 @@ impl Frame {
         Self {
             rights: Arc::new(self.rights.for_server()),
             ctx: self.ctx.without_block_reads(),
+            is_for_constraint: true,
             statement,
             computed: Arc::default(),
             ..self.for_stored_text()

@@ -4,7 +4,10 @@ pub(super) mod advisory_locks;
 mod blocking_pids;
 mod monitoring;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
@@ -14,6 +17,7 @@ use hypertide_planner::catalog_function::entry::{
     find_entry, function,
 };
 use hypertide_runtime::{Error, Settings, settings::SERVER_VERSION};
+use hypertide_sql::binder::schema::LISTENING_CHANNELS;
 use hypertide_system_catalog::views::{
     activity::prepared::StatementList, cursors::CursorDeclaration,
 };
@@ -40,6 +44,10 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("session_user", Text(|frame, _| Some(frame.facts.session_user.clone()))),
     function("current_schema", Text(current_schema)),
     function("current_schemas", Texts(current_schemas)),
+    function(
+        LISTENING_CHANNELS,
+        Texts(|frame, _| Some(frame.facts.channels.iter().cloned().collect())),
+    ),
     function("current_setting", CheckedText(current_setting)),
     function("pg_backend_pid", Integer(|frame, _| Some(frame.facts.waiter.pid()))),
     function(
@@ -96,6 +104,7 @@ pub(super) struct SessionFacts {
     pub(super) statistics: OnceCell<SessionSurvey>,
     pub(super) prepared: Arc<StatementList>,
     last_index: u64,
+    channels: Arc<BTreeSet<String>>,
 }
 
 impl SessionFacts {
@@ -116,6 +125,7 @@ impl SessionFacts {
             statistics: OnceCell::new(),
             prepared: session.named.listed(),
             last_index: session.last_index,
+            channels: Arc::clone(&session.listener.channels),
         }
     }
 
@@ -158,7 +168,9 @@ impl Frame {
 pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, || frame.clone()).or_else(|| {
         let udf = advisory_locks::find(name, frame)
-            .or_else(|| (name == "set_config").then(|| frame.set_config_udf()))
+            .or_else(|| {
+                matches!(name, "set_config" | "pg_notify").then(|| frame.session_changing_udf(name))
+            })
             .or_else(|| blocking_pids::find(name, frame))
             .or_else(|| monitoring::find(name, frame))?;
         Some(FunctionInContext { udf, conversion: None })

@@ -17,7 +17,7 @@ use hypertide_planner::{
     catalog_function::{entry::ConversionTypes, state_use::StateUse},
     stored_table::StoredTable,
 };
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{ids::TableId, row_security::PolicyCommand};
 use hypertide_runtime::{
     Error,
     access::{Object, Right},
@@ -27,6 +27,7 @@ use hypertide_sql::{
         routine::{QueryBody, RoutineInstance, RowFields, UserRoutine},
         schema::{
             DomainRules, KeyDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition,
+            VisibleRows,
         },
         tree::{OutputColumn, Relation as BoundRelation, Scalar, SortKey},
     },
@@ -59,6 +60,7 @@ use super::{
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     routine_bodies::QueryBodies,
     routine_code::RoutineCode,
+    row_security::affected_by_policies,
     sequences,
     statement_cache::function_slots::SlotSource,
 };
@@ -167,6 +169,25 @@ impl Schema for SessionSchema<'_> {
             .unwrap_or(rights)
             .check(Right::Read, relation.into())
             .map_err(Error::into_inner)
+    }
+
+    fn visible_rows(
+        &self,
+        found: &TableDefinition,
+        commands: &[PolicyCommand],
+        view: Option<&(String, String)>,
+    ) -> Result<Option<VisibleRows>, hypertide_sql::Error> {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        let Some(table) = named_tables::secured_table(self.frame, found) else { return Ok(None) };
+        let view = view.and_then(|(schema, name)| catalog.relation_named(schema, name));
+        let owner = view.map(|view| self.frame.rights.of_owner(view));
+        match self.frame.visible_rows(owner.as_ref().unwrap_or(&self.frame.rights), table, commands)
+        {
+            Ok(Some(_)) if view.is_some_and(|view| catalog.cagg(view.id()).is_some()) => {
+                Err(affected_by_policies(table).into_inner())
+            }
+            rows => rows.map_err(Error::into_inner),
+        }
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {

@@ -28,7 +28,9 @@ use hypertide_write::{
 use lent_writer::ReturnedWriter;
 pub(crate) use lent_writer::{LentWriter, WriterSlot};
 
-use super::{foreign_keys::ConstraintModes, write_id::IdentifiedWrites};
+use super::{
+    foreign_keys::ConstraintModes, notifications::PendingSignals, write_id::IdentifiedWrites,
+};
 use crate::Engine;
 
 /// The transaction block of a session; by default none is open.
@@ -55,6 +57,7 @@ pub struct TransactionBlock {
     pub(crate) new_caggs: Vec<TableId>,
     /// The effect of SET CONSTRAINTS.
     pub(super) constraint_modes: ConstraintModes,
+    pub(crate) signals: PendingSignals,
     savepoints: Vec<Savepoint>,
     /// Tables that the block has read; `None` while no block is open.
     reads: Option<Arc<TableUses>>,
@@ -107,6 +110,8 @@ pub(crate) struct SavedState {
     ddl: bool,
     /// Length of [`TransactionBlock::rewritten`] at the savepoint.
     rewritten: usize,
+    /// Mark of [`TransactionBlock::signals`].
+    signals: usize,
 }
 
 /// Changes outside the block that the caller must revert after ROLLBACK TO SAVEPOINT.
@@ -343,6 +348,7 @@ impl TransactionBlock {
             staged: engine.staged.as_ref().map(|staged| staged.ddl()).unwrap_or_default(),
             ddl: self.ddl,
             rewritten: self.rewritten.len(),
+            signals: self.signals.mark(),
         }
     }
 
@@ -353,6 +359,7 @@ impl TransactionBlock {
         }
         self.constraint_modes.clone_from(&saved.constraint_modes);
         self.identified.clone_from(&saved.identified);
+        self.signals.undo_since(saved.signals);
         Back {
             settings: saved.settings.clone(),
             ddl: self.ddl && !saved.ddl,

@@ -15,6 +15,8 @@ pub(crate) struct WriteNeeds {
     pub(crate) row_rules: bool,
     pub(crate) unique_keys: bool,
     pub(crate) triggers: bool,
+    /// Its policies apply to some roles.
+    pub(crate) policies: bool,
     /// It has foreign keys, or those of other tables reference it.
     pub(crate) foreign_keys: bool,
 }
@@ -40,12 +42,14 @@ impl WriteNeeds {
             triggers,
             disabled_keys: _,
             copies: _,
+            security,
         } = table;
         Self {
             routing: table.hypertable().is_some(),
             row_rules: table.columns.has_row_expressions(),
             unique_keys: !keys.is_empty(),
             triggers: !triggers.is_empty(),
+            policies: security.is_enabled,
             foreign_keys: !foreign_keys.is_empty() || table.is_referenced(),
         }
     }

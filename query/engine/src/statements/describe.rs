@@ -73,7 +73,9 @@ pub(crate) async fn describe(
         | Statement::Deallocate(_)
         | Statement::Analyze(_)
         | Statement::Vacuum(_)
-        | Statement::Unlisten
+        | Statement::Listen(_)
+        | Statement::Notify(..)
+        | Statement::Unlisten(_)
         | Statement::CopyFrom(_)
         | Statement::CopyTo(_)
         | Statement::Role(_)

@@ -26,7 +26,10 @@ use crate::{
         table_options,
     },
     dml::{change, copy},
-    session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
+    session::{
+        change_setting::set_one, exported_snapshots, notifications::ChannelChange,
+        roles::follow_authorization,
+    },
 };
 
 /// Executes a prepared statement. Unless its kind returns a reply of its own, the reply is its command tag.
@@ -91,7 +94,18 @@ pub(crate) async fn run(
         Statement::Analyze(tables) | Statement::Vacuum(Some(tables)) => {
             Box::pin(session.analyze(tables)).await?
         }
-        Statement::Unlisten | Statement::Vacuum(None) => {}
+        Statement::Vacuum(None) => {}
+        Statement::Listen(name) => {
+            Box::pin(change_channels(session, ChannelChange::Listen(name.clone()))).await?
+        }
+        Statement::Unlisten(name) => {
+            Box::pin(change_channels(session, ChannelChange::Unlisten(name.clone()))).await?
+        }
+        Statement::Notify(channel, payload) => {
+            let statement = transaction::AtomicStatement::begin(session, true);
+            let result = session.notify(channel, payload);
+            Box::pin(statement.end(session, result)).await?;
+        }
         Statement::Cursor(cursor) => {
             return Box::pin(query::cursor::run(session, cursor, prepared, values)).await;
         }
@@ -177,11 +191,18 @@ fn reset(session: &mut Session, name: &str) -> Result<(), Error> {
     follow_authorization(&mut session.settings, name, SettingScope::Session)
 }
 
+async fn change_channels(session: &mut Session, change: ChannelChange) -> Result<(), Error> {
+    let statement = transaction::AtomicStatement::begin(session, true);
+    let result = session.change_channels(change).await;
+    statement.end(session, result).await
+}
+
 async fn discard_all(session: &mut Session) -> Result<(), Error> {
     session.settings.reset_all();
     session.reset_roles()?;
     session.named.clear();
     session.cursors.close_all();
+    session.listener = Default::default();
     session.login.taken_values.clear();
     temporary::discard(session).await?;
     session.locks.release_session_locks().await

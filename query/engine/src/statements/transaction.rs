@@ -60,19 +60,25 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
         return Ok(true);
     }
     let new_caggs = std::mem::take(&mut session.block.new_caggs);
+    let mut signals = std::mem::take(&mut session.block.signals);
     let Ended { writer, identified, failed, ddl, rewritten } = session.block.end();
     if failed {
         Box::pin(rolled_back(session, writer, ddl, rewritten)).await;
         return Ok(false);
     }
-    let writer = match writer {
+    let notifications = signals.take_notifications(session);
+    let mut writer = match writer {
         None if session.engine.has_staged_ddl()
+            || notifications.is_some()
             || identified.as_ref().is_some_and(|writes| !writes.is_repetition()) =>
         {
             Some(Writer::new(&session.engine.write_context()))
         }
         writer => writer,
     };
+    if let Some(writer) = &mut writer {
+        writer.notifications = notifications;
+    }
     // The writer has the table changes. If this future is dropped while it waits, the session must not keep them.
     session.end_staging();
     let mut ending = EndingSettings { session, is_committed: false };
@@ -90,6 +96,7 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
         bring_back(session, rewritten).await;
         return Err(error);
     }
+    session.listener.apply(signals);
     if let Err(error) = compression::finish_block(session, &rewritten).await {
         let message = format!("COMMIT succeeded, but chunks were not rewritten: {}", error.message);
         session.notice("WARNING", "55000", message);

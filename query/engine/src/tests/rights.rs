@@ -44,7 +44,9 @@ examples! {
     Statement::Deallocate(_) => "DEALLOCATE ALL";
     Statement::Analyze(_) => "ANALYZE t";
     Statement::Vacuum(_) => "VACUUM t";
-    Statement::Unlisten => "UNLISTEN *";
+    Statement::Listen(_) => "LISTEN x";
+    Statement::Notify(..) => "NOTIFY x";
+    Statement::Unlisten(_) => "UNLISTEN *";
     Statement::Cursor(_) => "CLOSE ALL", "DECLARE c CURSOR WITH HOLD FOR SELECT * FROM t";
     Statement::DiscardTemp => "DISCARD TEMP";
     Statement::Database(_) => "CREATE DATABASE d", "COMMENT ON DATABASE postgres IS NULL";
@@ -88,7 +90,7 @@ examples! {
     Statement::CreateTableAs(_) => "CREATE TABLE other AS SELECT 1";
     Statement::TableOptions(_) => "ALTER TABLE t SET (timescaledb.compress)";
     Statement::LockTable(_) => "LOCK t", "LOCK t IN ACCESS SHARE MODE";
-    Statement::Unsupported(_) => "LISTEN x";
+    Statement::Unsupported(_) => "CREATE SERVER s FOREIGN DATA WRAPPER w";
 }
 
 #[test]

@@ -36,8 +36,17 @@ use crate::{
 };
 
 /// Words with which an assigned value may depend on other rows, or on the call of the trigger.
-pub(super) const CALLED_WORDS: [&str; 8] =
-    ["select", "table", "values", "currval", "lastval", "setval", "set_config", "pg_trigger_depth"];
+pub(super) const CALLED_WORDS: [&str; 9] = [
+    "select",
+    "table",
+    "values",
+    "currval",
+    "lastval",
+    "setval",
+    "set_config",
+    "pg_notify",
+    "pg_trigger_depth",
+];
 
 /// Words and operators after which the subscripts of an array do not matter, or are those of `TG_ARGV`.
 const WHOLE_ARRAY_WORDS: &str = "- ?| ?& #> #>> @> <@ && all any array array_length array_lower \

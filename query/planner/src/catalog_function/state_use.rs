@@ -107,6 +107,7 @@ impl StateUse {
                     self.changes.insert(SharedState::BuiltInSettings);
                 }
             }
+            ("pg_notify", _) => self.add_update(SharedState::Session),
             _ if is_lock_function(name) => self.add_update(SharedState::Session),
             _ => {}
         }

@@ -58,6 +58,7 @@ fn table() -> Table {
         replaced_up_to: None,
         triggers: Vec::new(),
         disabled_keys: Vec::new(),
+        security: Default::default(),
         copies: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {

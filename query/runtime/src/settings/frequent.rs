@@ -56,6 +56,7 @@ frequent_values! {
     plan_cache: "hypertide.enable_plan_cache",
     read_only: "transaction_read_only",
     role: "role",
+    row_security: "row_security",
     search_path: "search_path",
     statement_timeout: "statement_timeout",
     write_id: "hypertide.write_id",

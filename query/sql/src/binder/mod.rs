@@ -173,6 +173,7 @@ pub struct Binder<'a> {
     /// The base types that values have got where PostgreSQL keeps their domains; for arrays, those of the elements.
     lost_domains: RefCell<BTreeSet<u32>>,
     routines: routine::RoutineState,
+    policies: query::row_policies::PolicyState,
     /// The meanings of expressions; `None` unless the statement is deparsed.
     notes: Option<deparse::ExpressionNotes>,
     depth: usize,
@@ -211,6 +212,7 @@ impl<'a> Binder<'a> {
             reads_clock: Cell::new(false),
             lost_domains: RefCell::default(),
             routines: routine::RoutineState::default(),
+            policies: Default::default(),
             notes: None,
             depth: 0,
         }

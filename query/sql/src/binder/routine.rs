@@ -117,7 +117,7 @@ pub(super) struct RoutineState {
     /// The parameters of the routine whose body or default this binder binds.
     body: Option<BodyArguments>,
     /// That routine, after those that call it.
-    callers: Vec<TableId>,
+    pub(super) callers: Vec<TableId>,
     /// True if a continuous aggregate calls one of them.
     is_in_cagg: bool,
     /// The functions of the session that run bodies.

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use datafusion::logical_expr::{ScalarUDF, TableSource};
+use hypertide_proto::row_security::PolicyCommand;
 use sqlparser::ast::{Expr, Function, Query};
 
 use super::{
@@ -17,6 +18,9 @@ use crate::{
 
 /// Function of the session that replaces the names in an `aclitem[]` by OIDs. The blanks keep other functions from having its name.
 pub const ACL_ROLE_OIDS: &str = "acl role oids";
+
+/// Function of the session that returns its channels as an array.
+pub const LISTENING_CHANNELS: &str = "listening channels";
 
 /// Names that a session can use.
 pub trait Schema {
@@ -42,6 +46,17 @@ pub trait Schema {
         _view: Option<&(String, String)>,
     ) -> Result<(), Error> {
         Ok(())
+    }
+
+    /// Returns the rows of a table that the policies of all these commands allow; `None` if the role obeys none. `view` is as for
+    /// [`Self::check_read`].
+    fn visible_rows(
+        &self,
+        _table: &TableDefinition,
+        _commands: &[PolicyCommand],
+        _view: Option<&(String, String)>,
+    ) -> Result<Option<VisibleRows>, Error> {
+        Ok(None)
     }
 
     /// Finds a view that a user has defined. The binder asks for it before it asks for a table.
@@ -313,6 +328,19 @@ pub struct ViewDefinition {
     /// The query. It names all relations with their schemas, so that no common table expression can hide one.
     pub query: Query,
     /// Number of expressions in the query.
+    pub expressions: usize,
+    /// True for `security_barrier`.
+    pub is_barrier: bool,
+}
+
+/// The rows that policies allow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VisibleRows {
+    /// The name by which the condition knows the table, even for one of its chunks.
+    pub table: String,
+    /// The condition.
+    pub condition: Expr,
+    /// Number of its expressions.
     pub expressions: usize,
 }
 

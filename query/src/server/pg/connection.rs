@@ -15,6 +15,7 @@ use hypertide_engine::{Prepared, Session};
 use hypertide_runtime::{Error, SqlState, TransactionStatus, backends::Seat, metrics};
 use hypertide_system_catalog::pg_catalog::dump;
 use hypertide_write::commit_guard::CommitGuard;
+use pgwire::messages::{PgWireBackendMessage, response::NotificationResponse};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -245,14 +246,29 @@ impl Connection {
             }
         }
         self.writer.flush().await?;
-        let idle = idle_timeout(&self.session);
-        tokio::select! {
-            biased;
-            message = self.reader.next() => message,
-            error = idle => Err(Stop::Fatal(error)),
-            () = self.watch.end.cancelled() => Err(Stop::Fatal(terminated())),
-            () = stopped(shutdown) => Err(Stop::Fatal(terminated())),
+        let mut idle = pin!(idle_timeout(&self.session));
+        loop {
+            tokio::select! {
+                biased;
+                message = self.reader.next() => return message,
+                error = &mut idle => return Err(Stop::Fatal(error)),
+                () = self.watch.end.cancelled() => return Err(Stop::Fatal(terminated())),
+                () = stopped(shutdown) => return Err(Stop::Fatal(terminated())),
+                () = self.session.await_notifications() => self.send_notifications()?,
+            }
+            let flushed = self.watch.end.run_until_cancelled(self.writer.flush()).await;
+            flushed.ok_or(Stop::Gone)??;
         }
+    }
+
+    fn send_notifications(&mut self) -> Result<(), Stop> {
+        self.session.take_notifications()?.into_iter().try_for_each(|(pid, own)| {
+            self.writer.put(&PgWireBackendMessage::NotificationResponse(NotificationResponse::new(
+                pid,
+                own.channel,
+                own.payload,
+            )))
+        })
     }
 
     async fn answer(&mut self, message: Frontend) -> Result<(), Stop> {
@@ -361,6 +377,7 @@ impl Connection {
         }
         self.session.note_rest();
         self.report_settings()?;
+        self.send_notifications()?;
         self.writer.ready(status)
     }
 }

@@ -1,4 +1,4 @@
-//! Parses the statements that define views, sequences and comments, and those that create a table from a query.
+//! Parses the statements that define views, sequences and comments, those that create a table from a query, and those on channels.
 
 pub mod alter_table;
 pub mod domain;
@@ -14,6 +14,7 @@ pub mod view_text;
 
 use std::ops::Range;
 
+use hypertide_proto::row_security::ViewOption;
 use sqlparser::{
     ast::{Expr, Ident, ObjectName, OnCommit, Query, SelectInto, SetExpr},
     keywords::Keyword,
@@ -45,6 +46,8 @@ pub struct CreateView {
     pub query_bytes: Range<usize>,
     /// True for WITH CHECK OPTION.
     pub has_check_option: bool,
+    /// The other options that are on.
+    pub options: Vec<ViewOption>,
 }
 
 /// CREATE TABLE AS.
@@ -164,6 +167,22 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Stateme
         }))
     } else if reader.words(&["alter", "sequence"]) {
         reader.alter_sequence()?
+    } else if reader.words(&["listen"]) {
+        Statement::Listen(reader.simple_name()?)
+    } else if reader.words(&["unlisten"]) {
+        Statement::Unlisten(
+            (!reader.parser.consume_token(&Token::Mul))
+                .then(|| reader.name_or_text())
+                .transpose()?,
+        )
+    } else if reader.words(&["notify"]) {
+        let channel = reader.simple_name()?;
+        let payload = if reader.parser.consume_token(&Token::Comma) {
+            reader.quoted_text()?
+        } else {
+            String::new()
+        };
+        Statement::Notify(channel, payload)
     } else if reader.words(&["comment", "on"]) {
         reader.comment()?
     } else {
@@ -209,23 +228,23 @@ fn take_into(body: &mut SetExpr) -> Option<SelectInto> {
     }
 }
 
-/// Refuses an option of CREATE VIEW unless all views behave as it says.
-fn check_view_option((name, value): &NamedOption) -> Result<(), Error> {
-    let value = value.as_deref().unwrap_or("true");
-    let is_valid = match name.as_str() {
-        "check_option" => matches!(value.to_ascii_lowercase().as_str(), "local" | "cascaded"),
-        "security_barrier" | "security_invoker" => match parse_bool(value) {
-            Some(true) => return Err(Error::unsupported(format_args!("a view with {name}"))),
-            flag => flag.is_some(),
-        },
-        _ => return Err(Error::of("22023", format_args!("unrecognized parameter \"{name}\""))),
-    };
-    match is_valid {
-        true => Ok(()),
-        false => {
-            Err(Error::of("22023", format_args!("invalid value for option \"{name}\": {value}")))
+/// Returns the options of a view with their values, except for `check_option`.
+fn read_view_options(given: &[NamedOption]) -> Result<Vec<(ViewOption, bool)>, Error> {
+    let mut options = Vec::new();
+    for (name, value) in given {
+        let value = value.as_deref().unwrap_or("true");
+        let invalid =
+            || Error::of("22023", format_args!("invalid value for option \"{name}\": {value}"));
+        match ViewOption::ALL.into_iter().find(|own| own.name() == name) {
+            Some(option) => options.push((option, parse_bool(value).ok_or_else(invalid)?)),
+            None if name != "check_option" => {
+                return Err(Error::of("22023", format_args!("unrecognized parameter \"{name}\"")));
+            }
+            None if matches!(value.to_ascii_lowercase().as_str(), "local" | "cascaded") => {}
+            None => return Err(invalid()),
         }
     }
+    Ok(options)
 }
 
 /// The tokens of a statement, with its text for errors.
@@ -238,7 +257,7 @@ impl<'a> DefinitionReader<'_, 'a> {
     fn create_view(&mut self, or_replace: bool) -> Result<Statement, Error> {
         let (name, columns) = (self.new_name()?, self.column_names()?);
         let options = if self.words(&["with"]) { self.option_list(false)? } else { Vec::new() };
-        options.iter().try_for_each(check_view_option)?;
+
         expect(self.parser, "as", self.sql)?;
         let start = self.next_byte();
         let query = self.by_sqlparser(Parser::parse_query)?;
@@ -254,6 +273,10 @@ impl<'a> DefinitionReader<'_, 'a> {
             query,
             query_bytes,
             has_check_option,
+            options: read_view_options(&options)?
+                .into_iter()
+                .filter_map(|(option, is_on)| is_on.then_some(option))
+                .collect(),
         }))
     }
 
@@ -323,14 +346,19 @@ impl<'a> DefinitionReader<'_, 'a> {
     /// Parses `IS text`. NULL and an empty text remove the comment.
     fn comment_text(&mut self) -> Result<Option<String>, Error> {
         expect(self.parser, "is", self.sql)?;
+        let text = (!self.words(&["null"])).then(|| self.quoted_text()).transpose()?;
+        Ok(text.filter(|text| !text.is_empty()))
+    }
+
+    fn quoted_text(&mut self) -> Result<String, Error> {
         let text = match self.parser.peek_token().token {
             Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => text,
             Token::DollarQuotedString(text) => text.value,
-            token if is_word(&token, "null") => String::new(),
+
             _ => return Err(unexpected(self.parser, self.sql)),
         };
         self.parser.advance_token();
-        Ok(Some(text).filter(|text| !text.is_empty()))
+        Ok(text)
     }
 
     fn create_table_as(&mut self) -> Result<Option<CreateTableAs>, Error> {

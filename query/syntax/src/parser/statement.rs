@@ -78,8 +78,12 @@ pub enum Statement {
     Analyze(Vec<ObjectName>),
     /// VACUUM, which has no effect, with the tables of its option ANALYZE.
     Vacuum(Option<Vec<ObjectName>>),
-    /// UNLISTEN.
-    Unlisten,
+    /// LISTEN, with its channel.
+    Listen(String),
+    /// UNLISTEN of one channel, or of all.
+    Unlisten(Option<String>),
+    /// NOTIFY, with its channel and payload.
+    Notify(String, String),
     /// DECLARE, FETCH, MOVE or CLOSE.
     Cursor(cursor::CursorStatement),
     /// A query that changes no rows. The tree is an [`ast::Statement::Query`].

@@ -8,6 +8,7 @@ use super::{
     extensions,
     functions::{number, text},
     oid::{self, SessionCatalog},
+    roles::policies::{PG_POLICY, policy_oid},
     routines,
     triggers::{self, PG_TRIGGER, trigger_oid},
 };
@@ -68,6 +69,9 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
         rows.extend(
             own.comment.iter().map(|text| row(routine_oid(own.id).into(), oid::PG_PROC, text)),
         );
+    }
+    for own in image.catalog.tables().flat_map(|table| table.policies()) {
+        rows.extend(own.policy.comment.iter().map(|text| row(policy_oid(own), PG_POLICY, text)));
     }
     for (table, own) in image.catalog.triggers() {
         rows.extend(own.comment.iter().map(|text| row(trigger_oid(table, own), PG_TRIGGER, text)));

@@ -72,6 +72,7 @@ const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     input("regprocin", PgType::REGPROC, CheckedOid(user_routines::name_in)),
     output("regprocout", PgType::REGPROC, Text(user_routines::name_out)),
     function("pg_get_ruledef", CheckedText(definitions::of_rule)),
+    function("row_security_active", Flag(roles::policies::is_active)),
     function("pg_get_triggerdef", CheckedText(triggers::definition)),
     function("pg_get_functiondef", CheckedText(user_routines::definition)),
     function("pg_get_partition_constraintdef", Text(|_, _| None)),

@@ -1,6 +1,7 @@
 //! Accounts in `pg_catalog`: roles with their members and their settings.
 
 pub(crate) mod access_lists;
+pub(crate) mod policies;
 pub(super) mod privileges;
 
 use hypertide_meta::{

@@ -49,8 +49,8 @@ typed_row! {
         relhasrules: Bool,
         relhastriggers: Bool,
         relhassubclass: Bool = false,
-        relrowsecurity: Bool = false,
-        relforcerowsecurity: Bool = false,
+        relrowsecurity: Bool,
+        relforcerowsecurity: Bool,
         relispopulated: Bool,
         relreplident: Char,
         relispartition: Bool = false,
@@ -87,6 +87,8 @@ pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
         relnatts: signed(index.column_positions().len()),
         relchecks: 0,
         relhastriggers: false,
+        relrowsecurity: false,
+        relforcerowsecurity: false,
         relispopulated: true,
     });
     let views = oid::system_tables().map(|(oid, view)| ClassRow {
@@ -110,6 +112,8 @@ pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
         relnatts: signed(view.columns().len()),
         relchecks: 0,
         relhastriggers: false,
+        relrowsecurity: false,
+        relforcerowsecurity: false,
         relispopulated: true,
     });
     let types = composite_types(&image.catalog).map(|own| composite_class(image, own));
@@ -138,6 +142,8 @@ fn composite_class(image: &Image, own: &UserType) -> ClassRow {
         relnatts: signed(own.attributes().len()),
         relchecks: 0,
         relhastriggers: false,
+        relrowsecurity: false,
+        relforcerowsecurity: false,
         relispopulated: true,
     }
 }
@@ -175,7 +181,14 @@ fn relation_class(context: &SystemTableContext<'_>, relation: Relation<'_>) -> C
             ReplicaIdentity::Full => 'f',
             ReplicaIdentity::Index(_) => 'i',
         }),
-        reloptions: option_array(&hints.parameters),
+        reloptions: match relation.as_view().filter(|view| !view.query.options.is_empty()) {
+            Some(view) => {
+                Some(view.query.options.iter().map(|own| format!("{}=true", own.name())).collect())
+            }
+            None => option_array(&hints.parameters),
+        },
+        relrowsecurity: matches!(relation, Relation::Table(own) if own.security.is_enabled),
+        relforcerowsecurity: matches!(relation, Relation::Table(own) if own.security.is_forced),
         relhastriggers: image.catalog.table(relation.id()).is_some_and(has_triggers),
         relispopulated: !image.catalog.table(relation.id()).is_some_and(Table::is_unpopulated),
         relnatts: signed(ColumnDescription::all(relation).len()),
@@ -372,7 +385,7 @@ typed_row! {
         hasindexes: Bool,
         hasrules: Bool = false,
         hastriggers: Bool,
-        rowsecurity: Bool = false,
+        rowsecurity: Bool,
     }
 }
 
@@ -384,6 +397,7 @@ pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
             tableowner: table.owner.clone(),
             hasindexes: has_indexes(image, Relation::Table(table)),
             hastriggers: has_triggers(table),
+            rowsecurity: table.security.is_enabled,
         }
     });
     let system =
@@ -392,6 +406,7 @@ pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
             tablename: table.name.into(),
             tableowner: SUPERUSER.into(),
             hasindexes: false,
+            rowsecurity: false,
             hastriggers: false,
         });
     rows.chain(system).collect()

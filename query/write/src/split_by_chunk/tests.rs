@@ -54,6 +54,7 @@ fn table(buckets: usize) -> Table {
         replaced_up_to: None,
         triggers: Vec::new(),
         disabled_keys: Vec::new(),
+        security: Default::default(),
         copies: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {

@@ -173,6 +173,7 @@ impl Writer {
             || self.buffer.bytes() > MEMBER_BYTES_MAX
             || self.context.staged.is_some()
             || self.locks.is_some()
+            || self.notifications.is_some()
             || (write.is_some() && version() < ClusterVersion::SMALL_WRITES)
         {
             return None;

@@ -73,6 +73,7 @@ impl Writer {
         if self.shares.is_empty()
             && write.is_none()
             && self.fold.is_none()
+            && self.notifications.is_none()
             && !self.context.has_staged_ddl()
         {
             return Ok(Committed::Empty);
@@ -305,6 +306,7 @@ impl Writer {
             fold: self.fold.map(Box::new),
             member_writes: self.member_writes.clone(),
             locks: self.locks.clone(),
+            notifications: self.notifications.clone(),
             checked_keys: self.references.checked.clone(),
             ..CommitRecord::new(self.txn.id(), write, self.shares.values().map(part).collect())
         }

@@ -52,6 +52,13 @@ impl Catalog {
         column_type: ColumnType,
         known_views: &[TableId],
     ) -> Result<(), Reject> {
+        if table.columns.column(name).is_some_and(|own| {
+            self.policies_reading_column(table.id, own.stored_name()).next().is_some()
+        }) {
+            return Err(Reject::NotSupported(
+                "cannot alter type of a column used in a policy definition".to_owned(),
+            ));
+        }
         let id = table.id;
         let column = table.column_mut(name)?;
         let widens = column.column_type.widens_to(column_type);

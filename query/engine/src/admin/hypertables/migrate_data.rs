@@ -59,7 +59,9 @@ pub(super) async fn convert_with_rows(
     let reads = session.block.reads().expect("a call with migrate_data runs in a block");
     reads.note_use(id, csn);
     let query = one_statement(&format!("SELECT * FROM {}", qualified(&table.schema, &table.name)))?;
-    let plan = plan_query::plan_query(&frame.with_sort_keys(), &query, &[]).await?;
+    let plan =
+        plan_query::plan_query(&frame.with_sort_keys().without_forced_policies(), &query, &[])
+            .await?;
     let rows = plan.execute_for_insert(&frame.ctx).await?;
     let mut rows = join_small_batches(rows.err_into().boxed());
     if has_own_changes {

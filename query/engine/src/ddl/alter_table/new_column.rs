@@ -167,9 +167,12 @@ pub(super) async fn default_values(
         return insert::fill(frame, column, rows).await;
     };
     let source = format!("pg_catalog.generate_series(1, {rows})");
-    let plan =
-        plan_query::plan_assigned(&frame.for_stored_text(), vec![(column, default)], &source)
-            .await?;
+    let plan = plan_query::plan_assigned(
+        &frame.for_stored_text().without_forced_policies(),
+        vec![(column, default)],
+        &source,
+    )
+    .await?;
     let batches = plan.collect(&frame.ctx).await?;
     let values: Vec<_> = batches.iter().map(|batch| batch.column(0).as_ref()).collect();
     plan_query::in_column_type(&concat(&values)?, column, frame.zone)

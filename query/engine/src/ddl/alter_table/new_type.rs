@@ -167,7 +167,13 @@ impl NewType {
             })?;
         }
         let source = qualified(&table.schema, &table.name);
-        match plan_query::plan_assigned(frame, vec![(&self.column, self.value())], &source).await {
+        match plan_query::plan_assigned(
+            &frame.without_forced_policies(),
+            vec![(&self.column, self.value())],
+            &source,
+        )
+        .await
+        {
             Err(error) if error.state.0 == DATATYPE_MISMATCH => Err(match self.using {
                 Some(_) => self
                     .lacks_cast(frame, "result of USING clause for column")

@@ -57,6 +57,7 @@ impl ActionPass {
             | TableAction::Options(_)
             | TableAction::ClusterOn(_)
             | TableAction::TriggerMode(..)
+            | TableAction::RowSecurity(_)
             | TableAction::Fulfilled => Self::Hints,
             TableAction::SetOwner(_) => Self::Owner,
         }
@@ -244,6 +245,9 @@ async fn run_action(
         }
         TableAction::TriggerMode(choice, mode) => {
             objects::trigger::set_mode(session, table, choice, *mode).await
+        }
+        TableAction::RowSecurity(switch) => {
+            objects::policy::switch(session, frame, table, *switch).await
         }
         TableAction::Fulfilled => Ok(()),
     }

@@ -122,7 +122,9 @@ async fn take_rows(
         }
     });
     let source = qualified(&table.schema, &table.name);
-    let plan = plan_query::plan_assigned(start, values.collect(), &source).await?;
+    let plan =
+        plan_query::plan_assigned(&start.without_forced_policies(), values.collect(), &source)
+            .await?;
     let mut rows =
         join_small_batches(plan.execute_for_insert(&start.ctx).await?.err_into().boxed());
     if session.block.writer().is_some_and(|writer| writer.has_changed(table.id)) {
@@ -147,7 +149,7 @@ async fn write_rows(session: &mut Session, id: TableId, mut rows: RowStream) -> 
     let mut writer = session.take_writer()?;
     while let Some(batch) = rows.try_next().await? {
         let batch = complete_rows(&frame, &table, &batch).await?;
-        let batch = row_rules::enforce(&frame, &rules, batch).await?;
+        let batch = row_rules::apply_rules(&frame, &rules, &[], batch).await?;
         writer.write_unchecked(&table, batch, frame.deadline).await?;
     }
     session.end_write(writer, 0, None).await.map(drop)
@@ -203,7 +205,10 @@ async fn check_domains(
         );
         let query =
             one_statement(&format!("SELECT count(v::{base}::{domain}) FROM ({rows}) AS t (v)"))?;
-        plan_query::plan_query(&frame, &query, &[]).await?.collect(&frame.ctx).await?;
+        plan_query::plan_query(&frame.without_forced_policies(), &query, &[])
+            .await?
+            .collect(&frame.ctx)
+            .await?;
     }
     Ok(())
 }

@@ -236,6 +236,7 @@ async fn extend_query(
         query: Box::new(parse_query(&text)?),
         query_bytes: 0..text.len(),
         has_check_option: false,
+        options: Vec::new(),
     };
     caggs::check_syntax(&view.query)?;
     define_query(frame, &view, &text).await

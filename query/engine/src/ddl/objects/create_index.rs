@@ -303,7 +303,8 @@ pub(crate) async fn bind_expressions(
     for condition in conditions {
         let tree = one_statement(&format!("SELECT 1 FROM {name} WHERE {condition}"))?;
         let Ast::Query(query) = &tree else { return Err(unsupported_statement(&tree).into()) };
-        plan_query::bind_defining_query(frame, query, Vec::new()).await?;
+        plan_query::bind_defining_query(&frame.without_forced_policies(), query, Vec::new())
+            .await?;
     }
     Ok(())
 }

@@ -43,6 +43,7 @@ pub(crate) async fn run(
         for job in jobs.map(|job| job.id).collect::<Vec<_>>() {
             session.propose(Command::RemoveJob { job }).await?;
         }
+        Box::pin(super::policy::remove_roles(session, &managed)).await?;
         Box::pin(drop_owned_routines(session, roles, cascade)).await?;
         Box::pin(drop_relations(session, roles, cascade)).await?;
         Box::pin(drop_others(session, roles, cascade)).await?;
@@ -76,6 +77,7 @@ async fn drop_relations(
                 drop::note_cascade(session, reader.relation);
                 ids.push(reader.id);
             }
+            commands = super::policy::drop_dependent(session, catalog.policies_reading(&ids));
         } else if cascade {
             commands = drop::cascade(session, catalog, &ids)?;
         }

@@ -260,7 +260,8 @@ async fn run_nested(
 ) -> Result<(), Error> {
     let (tree, mut nested) = statement.parse(frame, sql)?;
     // The owner of the table has written its defaults.
-    nested.rights = frame.as_owner_of(Relation::Table(statement.table)).rights;
+    nested.rights =
+        frame.as_owner_of(Relation::Table(statement.table)).without_forced_policies().rights;
     let (mut compiled, hit) = borrow_or_bind(
         statement.shapes_of(&nested, sql, &tree),
         &mut nested,

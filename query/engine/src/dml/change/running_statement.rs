@@ -97,6 +97,9 @@ impl<'a> RunningStatement<'a> {
         writer: &mut Writer,
         part: &mut Part,
     ) -> Result<PartResult, Error> {
+        if let Part::Change(change) = part {
+            self.frame.note_policy_needs(change);
+        }
         let recorder = &self.frame.ctx.statement().recorder;
         recorder.iter().for_each(|recorder| recorder.begin_part(explained::name_part(part)));
         if !self.triggers.is_in_action {

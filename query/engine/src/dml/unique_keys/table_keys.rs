@@ -10,10 +10,7 @@ use datafusion::logical_expr::{Expr, ident};
 use hypertide_meta::catalog::Table;
 use hypertide_planner::table_lookup::{TableLookup, comparable};
 use hypertide_proto::schema::{Column, Key};
-use hypertide_runtime::{
-    Error,
-    access::{Object, Right},
-};
+use hypertide_runtime::Error;
 use hypertide_sql::{functions::call::comparison_keys, pg_types::pg_type::PgType};
 use hypertide_system_catalog::row_expression::KeyTexts;
 use hypertide_write::{row_places::KeyPlaces, split_by_chunk::value_hashes};
@@ -176,7 +173,7 @@ impl<'a> TableKeys<'a> {
             format_args!("duplicate key value violates unique constraint \"{}\"", key.name);
         let error = Error::of("23505", message).on_constraint(self.table, &key.name);
         // An UPDATE keeps values that its role may not read.
-        Ok(match frame.rights.allows(Right::Read, Object::Table(self.table)) {
+        Ok(match frame.rights.reads_all_rows(self.table) {
             true => error
                 .with_detail(format_args!("Key ({names})=({}) already exists.", values.join(", "))),
             false => error,

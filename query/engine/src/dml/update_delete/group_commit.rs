@@ -60,10 +60,16 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
-/// Returns true if changes of a table may commit in groups. A [plain](crate::session::point_changes::PointProgram::plain_query) one concerns no foreign key and no trigger.
+/// Returns true if changes of a table may commit in groups. A [plain](crate::session::point_changes::PointProgram::plain_query) one concerns no foreign key, trigger or policy.
 pub(crate) fn takes_table(table: &Table) -> bool {
-    let WriteNeeds { routing, row_rules, triggers: _, unique_keys: _, foreign_keys: _ } =
-        WriteNeeds::of(table);
+    let WriteNeeds {
+        routing,
+        row_rules,
+        policies: _,
+        triggers: _,
+        unique_keys: _,
+        foreign_keys: _,
+    } = WriteNeeds::of(table);
     !routing && !row_rules && table.columns.keys.iter().any(|key| key.primary)
 }
 

@@ -47,11 +47,17 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         Action::Delete(rows) => (rows, None, table.is_referenced()),
         Action::Insert(_) | Action::Merge(_) => return None,
     };
-    let WriteNeeds { row_rules, routing: _, triggers: _, unique_keys: _, foreign_keys: _ } =
-        WriteNeeds::of(table);
+    let WriteNeeds {
+        row_rules,
+        policies,
+        routing: _,
+        triggers: _,
+        unique_keys: _,
+        foreign_keys: _,
+    } = WriteNeeds::of(table);
     let mut reads_rows =
         |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_)) || is_routine_call(part);
-    if matching.counts_identical {
+    if matching.counts_identical || (policies && frame.rights.row_security(table).is_some()) {
         return None;
     }
     let (events, catalog) = (PlannedEvents::of(&change.action), &frame.snapshot.image.catalog);

@@ -12,7 +12,7 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
-use hypertide_proto::trigger::TriggerEvent;
+use hypertide_proto::{row_security::PolicyCommand, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{
     statement::{Action, MatchingRows, MergeKind, MergedRows},
@@ -322,6 +322,14 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
     ) -> Result<(), Error> {
         let TableChange { frame, table, .. } = self.change;
         let matched = rows.old_rows().cloned();
+        if let Some(old) = &matched {
+            let command = if rows.event == TriggerEvent::Delete {
+                PolicyCommand::Delete
+            } else {
+                PolicyCommand::Update
+            };
+            frame.check_merged_rows(table, command, old).await?;
+        }
         let kept = self.firing.before_rows(writer, &mut rows).await?;
         if rows.event != TriggerEvent::Delete {
             let old = rows.old_rows().map_or(&[][..], RecordBatch::columns);

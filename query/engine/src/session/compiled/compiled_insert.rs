@@ -128,6 +128,9 @@ impl CompiledInsert {
         let table =
             find_named(&frame.snapshot.image, Some(&table.schema), &table.name, &frame.path);
         let table = for_writers(table?);
+        if frame.rights.row_security(&table).is_some() {
+            return Ok(None);
+        }
         let is_upsert = conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
         let mut triggers = table.triggers.iter().map(|one| &one.rule).filter(|rule| {
             rule.clauses.events.contains(&TriggerEvent::Insert)

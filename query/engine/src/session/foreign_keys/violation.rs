@@ -2,10 +2,7 @@
 
 use arrow::array::Array as _;
 use hypertide_meta::catalog::TableLink;
-use hypertide_runtime::{
-    Error,
-    access::{Object, Right},
-};
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::pg_type::PgType;
 use hypertide_write::references::{ChangedSide, KeyValues};
 
@@ -57,7 +54,7 @@ fn shown_key(
         ChangedSide::Child => (link.child, link.child_columns()),
         ChangedSide::Parent => (link.parent, link.parent_columns()),
     };
-    if !frame.rights.allows(Right::Read, Object::Table(table)) {
+    if !frame.rights.reads_all_rows(table) {
         return "Key".to_owned();
     }
     let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();

@@ -100,6 +100,21 @@ async fn bind_text(
             let condition = trigger_ddl::condition_text(&columns, &stored.content);
             (format!("SELECT {condition} FROM {table} AS new, {table} AS old"), Vec::new())
         }
+        TextPlace::Policy(name) => {
+            let table = catalog.table(stored.relation).expect("only tables have policies");
+            let mut conditions =
+                table.security.policies.get(name).into_iter().flat_map(|own| own.conditions());
+            let condition = conditions
+                .find(|own| own.expression == stored.content)
+                .expect("the text is from this catalog");
+            (
+                format!(
+                    "SELECT {}{from}",
+                    view_query::policy_text::current_condition(catalog, table, condition)
+                ),
+                Vec::new(),
+            )
+        }
         TextPlace::Default(name) => (select(String::new()), target(name)),
         TextPlace::Generated(name) => (select(from), target(name)),
         TextPlace::RoutineBody | TextPlace::ParameterDefault(_) => {

@@ -22,7 +22,8 @@ use super::{SessionRoutines, lock, routine_scope::CallSite};
 use crate::{
     Session,
     session::{
-        Frame, SessionLogin, routine_code::RoutineCode, transaction_block::TransactionBlock,
+        Frame, SessionLogin, routine_code::RoutineCode, row_security::PolicyNeeds,
+        transaction_block::TransactionBlock,
     },
 };
 
@@ -36,10 +37,11 @@ pub(crate) struct PlanLink {
     pub(crate) abandoned: CancellationToken,
     /// True if a plan may call a routine more often than the statement says.
     pub(crate) has_surplus_calls: AtomicBool,
-    /// True if a plan calls `set_config`.
-    pub(crate) sets_config: AtomicBool,
+    /// True if a plan calls `set_config` or `pg_notify`.
+    pub(crate) changes_session: AtomicBool,
     /// The snapshot for volatile routines in a detached session, while the statement writes row by row.
     pub(crate) written_rows: Mutex<Option<Snapshot>>,
+    pub(in crate::session) policy_needs: Mutex<PolicyNeeds>,
     login: SessionLogin,
     locks: SessionLocks,
     backend: Option<Weak<Backend>>,
@@ -67,7 +69,7 @@ pub(crate) type CallReply = oneshot::Sender<Result<ArrayRef, Error>>;
 
 /// The calls of one routine for some rows.
 pub(crate) struct CallBatch {
-    /// `None` for `set_config`.
+    /// `None` for `set_config` or `pg_notify`.
     pub(crate) code: Option<Arc<RoutineCode>>,
     pub(crate) site: CallSite,
     pub(crate) arguments: Vec<ArrayRef>,
@@ -82,8 +84,9 @@ impl PlanLink {
             server: Mutex::default(),
             abandoned: CancellationToken::new(),
             has_surplus_calls: AtomicBool::new(false),
-            sets_config: AtomicBool::new(false),
+            changes_session: AtomicBool::new(false),
             written_rows: Mutex::default(),
+            policy_needs: Mutex::default(),
             login: session.login.clone(),
             locks: session.locks.clone(),
             backend: session.backend.as_ref().map(Arc::downgrade),
@@ -100,7 +103,7 @@ impl PlanLink {
     }
 
     pub(crate) fn has_calls(&self) -> bool {
-        self.sets_config.load(Ordering::Relaxed) || !lock(&self.bound).is_empty()
+        self.changes_session.load(Ordering::Relaxed) || !lock(&self.bound).is_empty()
     }
 
     /// Returns true if the statement calls a routine that is STABLE or IMMUTABLE.
@@ -110,7 +113,7 @@ impl PlanLink {
 
     /// Returns true if the statement calls a routine for which a detached session does not suffice.
     pub(crate) fn needs_session(&self) -> bool {
-        self.sets_config.load(Ordering::Relaxed)
+        self.changes_session.load(Ordering::Relaxed)
             || lock(&self.bound).iter().any(|bound| bound.effects != CallEffects::None)
     }
 }

@@ -181,7 +181,7 @@ impl NodeCompiler<'_> {
             || match &part.kind {
                 ScalarKind::Subquery(_) | ScalarKind::RowSerial | ScalarKind::Column(_) => true,
                 ScalarKind::External(udf, _) => {
-                    is_lock_function(udf.name()) || udf.name() == "set_config"
+                    is_lock_function(udf.name()) || matches!(udf.name(), "set_config" | "pg_notify")
                 }
                 ScalarKind::Call(procedure, _) => {
                     procedure.returns_set

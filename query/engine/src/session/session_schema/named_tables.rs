@@ -7,7 +7,7 @@ use std::{
 };
 
 use datafusion::{catalog::TableProvider, datasource::provider_as_source};
-use hypertide_meta::catalog::Relation;
+use hypertide_meta::catalog::{Relation, Table};
 use hypertide_planner::{chosen_chunks::ChosenChunks, stored_table::StoredTable};
 use hypertide_runtime::{
     Error,
@@ -16,7 +16,7 @@ use hypertide_runtime::{
 use hypertide_sql::{
     binder::schema::{ColumnDefinition, TableDefinition, ViewDefinition},
     parser::{
-        fold,
+        fold, parse_expression,
         tree_walk::{SyntaxTree, WalkStepMut, walk_mut},
     },
     pg_types::pg_type::PgType,
@@ -60,10 +60,31 @@ pub(super) async fn look_up(
         let mut found = find_table(frame, name.0.as_deref(), &name.1).await;
         if let Ok(Some(FoundRelation::View(view))) = &mut found {
             named.add_tree(&mut Arc::make_mut(view).query);
+        } else if let Ok(Some(FoundRelation::Rows(rows))) = &found
+            && let Some(table) = secured_table(frame, rows)
+        {
+            named.add_policies(table);
         }
         tables.insert(name, found);
     }
     (tables, named.bodies)
+}
+
+/// Returns the table of some rows, also of a chunk's, if it has row security now.
+pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Option<&'a Table> {
+    let catalog = &frame.snapshot.defining().catalog;
+    let table = catalog
+        .table_named(&rows.schema, &rows.name)
+        .or_else(|| Some(ChunkRelation::named(catalog, &rows.schema, &rows.name)?.table))?;
+    frame
+        .snapshot
+        .image
+        .catalog
+        .table(table.id)
+        .unwrap_or(table)
+        .security
+        .is_enabled
+        .then_some(table)
 }
 
 /// Finds computed rows, a relation of the system or one of the catalog. Relations of the system always need the right of the
@@ -179,6 +200,23 @@ impl NamedTables<'_> {
             Some([name]) => self.names.push((None, name.clone())),
             Some([.., schema, name]) => self.names.push((Some(schema.clone()), name.clone())),
             _ => {}
+        }
+    }
+
+    fn add_policies(&mut self, table: &Table) {
+        let snapshot = &self.frame.snapshot;
+        let catalog = &snapshot.defining().catalog;
+        let policies = snapshot.image.catalog.table(table.id).unwrap_or(table).policies();
+        for condition in policies
+            .flat_map(|own| &own.policy.using)
+            .filter(|own| catalog.has_inputs_of(table, own))
+        {
+            // The binder gets the error if the policy applies.
+            if let Ok(mut tree) = parse_expression(&view_query::policy_text::current_condition(
+                catalog, table, condition,
+            )) {
+                self.add_tree(&mut tree);
+            }
         }
     }
 

@@ -31,6 +31,7 @@ use crate::{
         Frame,
         bound_caggs::USE_CAGGS,
         frame::{PLAN_CACHE, PUSHDOWN},
+        row_security::ROW_SECURITY,
     },
 };
 
@@ -69,6 +70,7 @@ pub(crate) struct BindingContext {
     search_path: Option<String>,
     style: TextStyle,
     uses_caggs: bool,
+    row_security: bool,
 }
 
 impl BindingContext {
@@ -79,12 +81,13 @@ impl BindingContext {
             search_path: session.settings.get("search_path").map(str::to_owned),
             style: session.settings.text_style(),
             uses_caggs: session.settings.on(USE_CAGGS),
+            row_security: session.settings.on(ROW_SECURITY),
         })
     }
 
     /// Returns true if a session binds an INSERT in this context.
     pub(crate) fn is_of(&self, session: &Session) -> bool {
-        let Self { roles, scope, search_path, style, uses_caggs: _ } = self;
+        let Self { roles, scope, search_path, style, uses_caggs: _, row_security: _ } = self;
         *roles == roles_of(session)
             && *scope == session.engine.scope()
             && search_path.as_deref() == session.settings.get("search_path")

@@ -224,6 +224,13 @@ impl Binder<'_> {
         {
             list.kind = ScalarKind::External(function.udf, vec![list.clone()]);
         }
+        if let CallValue::Set(SetValue { procedure, call, .. }) = &mut value
+            && procedure.name == "pg_listening_channels"
+            && let Some(function) =
+                self.schema.function(crate::binder::schema::LISTENING_CHANNELS, &[])
+        {
+            call.kind = ScalarKind::External(function.udf, Vec::new());
+        }
         value
     }
 

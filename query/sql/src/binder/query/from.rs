@@ -10,7 +10,11 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::{ColumnRows, table_function::FunctionItem};
+use super::{
+    ColumnRows,
+    security_barrier::{before_policies, with_barrier},
+    table_function::FunctionItem,
+};
 use crate::{
     Error,
     binder::{
@@ -147,7 +151,7 @@ impl Binder<'_> {
             TableFactor::Derived { lateral, subquery, alias, sample } => {
                 let source = self.bind_derived(subquery, *lateral, alias.as_ref())?;
                 // A view reads its table through a subquery once the table has new columns.
-                let is_table = matches!(source.relation, Relation::Table(_));
+                let is_table = matches!(before_policies(&source.relation), Relation::Table(_));
                 refuse(sample.is_some() && !is_table, "tablesample")?;
                 self.sample_table(source, sample.as_ref())
             }
@@ -249,29 +253,43 @@ impl Binder<'_> {
                 ..ItemDefinition::of(&definition)
             }),
             columns,
-            relation: Relation::Table(scan),
+            relation: self.visible_rows(scan)?,
             order: Vec::new(),
         })
     }
 
-    /// Binds the query of a view like a subquery in its place.
-    fn bind_view(&mut self, name: &str, view: &ViewDefinition) -> Bound<Item> {
-        self.view_expressions += VIEW_EXPRESSIONS + view.expressions;
+    /// Binds the text of a view or a policy, which has so many expressions and sees no name of the statement.
+    pub(super) fn bind_stored_text<T>(
+        &mut self,
+        expressions: usize,
+        bind: impl FnOnce(&mut Self) -> Bound<T>,
+    ) -> Bound<T> {
+        self.view_expressions += VIEW_EXPRESSIONS + expressions;
         if self.view_expressions > EXPRESSIONS_MAX {
             return Err(too_many_expressions().into());
         }
         let known = self.relation_starts.len();
         let hidden = std::mem::replace(&mut self.hidden_levels, self.levels.len());
         let was_stored = std::mem::replace(&mut self.is_in_stored_text, true);
-        let outer = self.enclosing_view.replace((view.schema.clone(), name.to_owned()));
-        let rows = self.bind_subquery_rows(&view.query, false);
-        self.enclosing_view = outer;
+        let bound = bind(self);
         self.is_in_stored_text = was_stored;
         self.hidden_levels = hidden;
-        // The places belong to the text of the view.
+        // The places belong to that text.
         self.relation_starts.truncate(known);
-        let ColumnRows { mut relation, mut output, order } =
-            rows.map_err(BindError::without_place)?;
+        bound.map_err(BindError::without_place)
+    }
+
+    /// Binds the query of a view like a subquery in its place.
+    fn bind_view(&mut self, name: &str, view: &ViewDefinition) -> Bound<Item> {
+        let outer = self.enclosing_view.replace((view.schema.clone(), name.to_owned()));
+        let rows = self.bind_stored_text(view.expressions, |binder| {
+            binder.bind_subquery_rows(&view.query, false)
+        });
+        self.enclosing_view = outer;
+        let ColumnRows { mut relation, mut output, order } = rows?;
+        if view.is_barrier {
+            relation = with_barrier(relation);
+        }
         self.schema.rewrite_view(&view.schema, name, &mut relation, &order, &output)?;
         crate::binder::match_catalog_columns(&view.query, &view.columns, &mut output);
         for (column, name) in output.iter_mut().zip(&view.columns) {
@@ -399,7 +417,9 @@ impl Binder<'_> {
 ///
 /// A view reads its table through such a subquery once the table has new columns, and its GROUP BY must stay valid.
 fn selected_table(relation: &Relation, output: &[OutputColumn]) -> Option<ItemDefinition> {
-    let Relation::Table(TableScan { table, columns }) = relation else { return None };
+    let Relation::Table(TableScan { table, columns }) = before_policies(relation) else {
+        return None;
+    };
     let position =
         |key: &usize| output.iter().position(|column| columns.contains(&(column.id, *key)));
     let primary_key: Vec<usize> = table.primary_key.iter().map(position).collect::<Option<_>>()?;

@@ -9,6 +9,8 @@ mod inline;
 mod join;
 mod order;
 mod recursion;
+pub(super) mod row_policies;
+mod security_barrier;
 mod select;
 mod set_operation;
 mod table_function;
@@ -165,6 +167,9 @@ impl Binder<'_> {
     pub(super) fn finish_query(&mut self, query: &mut BoundQuery) -> Bound<()> {
         self.inline_shared(&mut query.relation)?;
         self.inline_lookups(&mut query.relation);
+        if self.routines.callers.is_empty() {
+            security_barrier::relax_barriers(&mut query.relation);
+        }
         self.remove_needless_sort(&mut query.relation);
         prune(&mut query.relation, query.output.iter().map(|column| column.id));
         self.check_parameters(&query.relation)

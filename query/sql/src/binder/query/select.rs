@@ -100,8 +100,9 @@ impl Binder<'_> {
             true => self.sort_source(relation, condition.as_ref(), &targets),
             false => relation,
         };
-        let relation = filter(relation, condition);
+        let mut relation = filter(relation, condition);
         let locked = self.find_locked_tables(select, has_group_by, &relation, tail)?;
+        self.hide_unlockable_rows(&mut relation, &locked);
         let relation = match self.group(relation, grouping, &mut targets, &mut having)? {
             Relation::Aggregate(groups) if has_group_by => {
                 self.fill_gaps(groups, having, &mut targets)?

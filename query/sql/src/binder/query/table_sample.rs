@@ -6,7 +6,7 @@ use sqlparser::ast::{
     Expr, TableSample, TableSampleKind, TableSampleMethod, TableSampleModifier, TableSampleQuantity,
 };
 
-use super::{filter, from::Source};
+use super::{filter, from::Source, security_barrier::before_policies};
 use crate::{
     Error,
     binder::{
@@ -31,7 +31,7 @@ impl Binder<'_> {
         let Some(AfterTableAlias(sample) | BeforeTableAlias(sample)) = clause else {
             return Ok(source);
         };
-        let identity = self.row_identity(&source.relation)?;
+        let identity = self.row_identity(before_policies(&source.relation))?;
         let (percent, seed) = arguments_of(sample)?;
         let percent = self.bind_sample_argument(percent, PgType::FLOAT4, "TABLESAMPLE")?;
         let share = call_kernel("sample_share", vec![percent], PgType::FLOAT8);
@@ -39,7 +39,7 @@ impl Binder<'_> {
         if let Some(seed) = seed {
             arguments.push(self.bind_sample_argument(seed, PgType::FLOAT8, "REPEATABLE")?);
             arguments.extend(identity);
-            if let Relation::Table(TableScan { table, .. }) = &source.relation
+            if let Relation::Table(TableScan { table, .. }) = before_policies(&source.relation)
                 && table.primary_key.is_empty()
             {
                 self.schema.warn(format!(

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use datafusion::common::ScalarValue;
+use hypertide_proto::row_security::PolicyCommand;
 use sqlparser::ast::{
     Merge, MergeAction, MergeClause, MergeClauseKind, MergeInsertExpr, MergeInsertKind,
     MergeUpdateExpr, MergeUpdateKind, TableFactor, TableWithJoins,
@@ -28,6 +29,7 @@ use crate::{
         Binder, ChangeScope, Origin, is_volatile,
         names::{refuse, syntax_error},
         operand::{Bound, null_of},
+        query::row_policies::hide_rows,
         query::{filter, ordered},
         query_level::Clause,
         tree::{
@@ -111,17 +113,22 @@ impl Binder<'_> {
         let table = scope.table().clone();
         drop(scope);
         let deciding = || whens.iter().filter_map(|when| when.predicate.as_ref()).chain([&on]);
-        let is_volatile = deciding().any(is_volatile);
-        let deciding: BTreeSet<usize> =
+        let mut is_volatile = deciding().any(is_volatile);
+        let mut deciding: BTreeSet<usize> =
             deciding().flat_map(|condition| columns_of(&table, condition)).collect();
         let mut values = whens.iter().flat_map(|when| &when.values);
         let reads_rows =
             !deciding.is_empty() || values.any(|(_, value)| !columns_of(&table, value).is_empty());
+        // The policies of the actions refuse a row, where those of UPDATE and DELETE skip it.
+        let allowed =
+            if reads_rows { self.bind_policies(&table, &[PolicyCommand::Select])? } else { None };
+        deciding.extend(allowed.iter().flat_map(|condition| columns_of(&table, condition)));
+        is_volatile |= allowed.iter().any(crate::binder::is_volatile);
         let actions = whens.iter().map(|when| when.kind).collect();
         let updates = whens.iter().filter(|when| when.kind == MergeKind::Update);
         let assigned = updates.flat_map(|when| &when.values).map(|(at, _)| *at).collect();
         let order = self.order_of_actions(&table, &mut source, order, &whens);
-        let query = self.merged_rows(&table, (source, on), order, whens)?;
+        let query = self.merged_rows(&table, (source, on), allowed, order, whens)?;
         let action = Action::Merge(MergedRows { query, actions, assigned, deciding, is_volatile });
         Ok(BoundChange { table: definition, action, returning: None, reads_rows })
     }
@@ -163,10 +170,11 @@ impl Binder<'_> {
         &mut self,
         table: &TableScan,
         (source, on): (Relation, Scalar),
+        allowed: Option<Scalar>,
         order: Vec<SortKey>,
         whens: Vec<When>,
     ) -> Bound<BoundQuery> {
-        let mut target = Relation::Table(table.clone());
+        let mut target = hide_rows(Relation::Table(table.clone()), allowed);
         let row_id = self.add_row_ids(&mut target);
         let kind = match whens.iter().all(|when| when.is_matched) {
             true => JoinKind::Inner,

@@ -31,6 +31,8 @@ use crate::{
 pub enum RowRule {
     /// Condition of a CHECK constraint.
     Check(Expr),
+    /// Condition of policies, which may have subqueries.
+    Policy(Expr),
     /// Value of the generated column at this position.
     Generated(usize, Expr),
     /// Element or predicate of a unique index.
@@ -46,6 +48,7 @@ impl RowRule {
         let (Self::Check(expr)
         | Self::Generated(_, expr)
         | Self::Indexed(expr)
+        | Self::Policy(expr)
         | Self::Domain(expr, _)) = self;
         expr
     }
@@ -143,7 +146,9 @@ impl Binder<'_> {
             values.collect::<Bound<_>>().map_err(|error| error.without_place().into_error(text))?;
         let table = scope.table().clone();
         drop(scope);
-        Ok(self.returning(&table, &[], values))
+        let mut bound = self.returning(&table, &[], values);
+        self.inline_shared(&mut bound.query.relation).map_err(|error| error.into_error(text))?;
+        Ok(bound)
     }
 }
 
@@ -155,6 +160,11 @@ fn bind_rule(scope: &mut ChangeScope<'_, '_>, rule: &RowRule) -> Bound<Scalar> {
                 .binder
                 .within(Clause::Check, |binder| binder.bind_boolean(condition, "CHECK"))?;
             (value, "check constraint")
+        }
+        RowRule::Policy(condition) => {
+            return scope
+                .binder
+                .within(Clause::Where, |binder| binder.bind_boolean(condition, "POLICY"));
         }
         RowRule::Domain(column, domain) => {
             let value = scope.binder.bind(column)?;

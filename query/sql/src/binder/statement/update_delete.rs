@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use hypertide_proto::row_security::PolicyCommand;
 use sqlparser::ast::{
     self, Delete, Expr, FromTable, SelectItem, TableAlias, TableFactor, TableWithJoins, Update,
     UpdateTableFromKind,
@@ -16,6 +17,7 @@ use crate::{
         operand::{Bound, NOWHERE, PointTo as _},
         prune::prune,
         query::filter,
+        query::row_policies::hide_rows,
         schema::TableDefinition,
         tree::{
             Aggregate, AggregateCall, BoundQuery, ColumnId, Join, JoinKind, OutputColumn,
@@ -203,7 +205,11 @@ impl Binder<'_> {
         let read = returned.chain(values.iter().flatten().map(|(_, value)| value));
         let reads_rows = read.chain(&condition).any(|value| !columns_of(&table, value).is_empty());
         let is_update = values.is_some();
-        let rows = self.matching_rows(&table, (scan, from, condition), values, &others)?;
+        let mut commands =
+            vec![if is_update { PolicyCommand::Update } else { PolicyCommand::Delete }];
+        commands.extend(reads_rows.then_some(PolicyCommand::Select));
+        let allowed = self.bind_policies(&table, &commands)?;
+        let rows = self.matching_rows(&table, (scan, from, condition), allowed, values, &others)?;
         let returning = returning.map(|values| self.returning(&table, &others, values));
         let action = if is_update { Action::Update(rows) } else { Action::Delete(rows) };
         Ok(BoundChange { table: definition, action, returning, reads_rows })
@@ -272,18 +278,24 @@ impl Binder<'_> {
         &mut self,
         table: &TableScan,
         (mut relation, from, condition): (Relation, Option<Relation>, Option<Scalar>),
+        allowed: Option<Scalar>,
         values: Option<Vec<(usize, Scalar)>>,
         others: &[OutputColumn],
     ) -> Bound<MatchingRows> {
-        let is_selective = from.is_some() || condition.is_some();
+        let is_selective = from.is_some() || condition.is_some() || allowed.is_some();
         let identical = self.count_identical_rows(&mut relation);
         let (deciding, is_volatile) = match identical {
             Some(_) => ((0..table.columns.len()).collect(), false),
             None => (
-                condition.iter().flat_map(|condition| columns_of(table, condition)).collect(),
-                condition.as_ref().is_some_and(is_volatile),
+                condition
+                    .iter()
+                    .chain(&allowed)
+                    .flat_map(|condition| columns_of(table, condition))
+                    .collect(),
+                condition.iter().chain(&allowed).any(is_volatile),
             ),
         };
+        relation = hide_rows(relation, allowed);
         let row_id = from.is_some().then(|| self.add_row_ids(&mut relation));
         if let Some(from) = from {
             relation = Relation::Join(Box::new(Join {

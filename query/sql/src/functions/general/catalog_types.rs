@@ -41,7 +41,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("pg_lsn_mi", subtract_positions),
     Function::new("pg_wal_lsn_diff", subtract_positions),
     Function::new("pg_options_to_table", split_options),
-    // There are neither partitions nor channels.
+    // There are no partitions, and only a session has channels.
     Function::new("pg_partition_tree", |args| Ok(new_null_array(args.result_type(), args.rows()))),
     Function::new("pg_listening_channels", |args| {
         Ok(new_null_array(args.result_type(), args.rows()))

@@ -1,6 +1,6 @@
 //! Parses ALTER TABLE. sqlparser reads the actions that it knows.
 
-use hypertide_proto::trigger::TriggerMode;
+use hypertide_proto::{row_security::SecuritySwitch, trigger::TriggerMode};
 use sqlparser::{
     ast::{
         self, AlterTableOperation, ConstraintCharacteristics, DeferrableInitial, ObjectName,
@@ -22,13 +22,8 @@ use crate::{
 };
 
 /// Actions that ask for the state which every table has.
-const FULFILLED: [&str; 5] = [
-    "DISABLE ROW LEVEL SECURITY",
-    "NO FORCE ROW LEVEL SECURITY",
-    "SET ACCESS METHOD DEFAULT",
-    "SET ACCESS METHOD heap",
-    "SET WITHOUT OIDS",
-];
+const FULFILLED: [&str; 3] =
+    ["SET ACCESS METHOD DEFAULT", "SET ACCESS METHOD heap", "SET WITHOUT OIDS"];
 /// Actions of PostgreSQL that cannot run.
 const REFUSED: [&str; 7] = [
     "ATTACH PARTITION",
@@ -72,6 +67,8 @@ pub enum TableAction {
     SetOwner(RoleName),
     /// ENABLE TRIGGER or DISABLE TRIGGER.
     TriggerMode(super::trigger::TriggerChoice, TriggerMode),
+    /// ENABLE ROW LEVEL SECURITY and its like.
+    RowSecurity(SecuritySwitch),
     /// An action that asks for the state which every table has.
     Fulfilled,
 }
@@ -156,6 +153,10 @@ impl DefinitionReader<'_, '_> {
     fn table_action(&mut self, others: &mut Vec<TableAction>) -> Result<TableAction, Error> {
         Ok(if FULFILLED.into_iter().any(|action| self.phrase(action)) {
             TableAction::Fulfilled
+        } else if let Some(switch) =
+            SecuritySwitch::ALL.into_iter().find(|own| self.phrase(own.action()))
+        {
+            TableAction::RowSecurity(switch)
         } else if let Some(action) = REFUSED.into_iter().find(|action| self.phrase(action)) {
             return Err(Error::unsupported(format_args!("ALTER TABLE … {action}")));
         } else if let Some(change) = read_option_change(self.parser, self.sql)? {

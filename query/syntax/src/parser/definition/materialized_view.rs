@@ -118,6 +118,7 @@ impl DefinitionReader<'_, '_> {
             query,
             query_bytes: self.bytes_from(start)?,
             has_check_option: false,
+            options: Vec::new(),
         };
         let create = CreateMaterialized {
             view,

@@ -1,8 +1,10 @@
 //! Parses the statements about indexes, schemas, extensions and owners.
 
 pub mod database;
+pub mod policy;
 mod statistics;
 
+use hypertide_proto::row_security::ViewOption;
 use sqlparser::{
     ast::{self, ObjectName},
     parser::Parser,
@@ -26,7 +28,7 @@ pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
 /// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 2] = ["DROP POLICY", "DROP RULE"];
+const ABSENT_TAGS: [&str; 1] = ["DROP RULE"];
 
 /// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
 pub const AGGREGATE_TRIGGER: &str = "hypertide_aggregate";
@@ -48,6 +50,10 @@ pub enum ObjectStatement {
     CommentOnIndex(ObjectName, Option<String>),
     /// A statement about a trigger.
     Trigger(super::trigger::TriggerStatement),
+    /// A statement about a policy.
+    Policy(policy::PolicyStatement),
+    /// `ALTER VIEW … SET (…)` or `RESET (…)`.
+    SetViewOptions(AlteredName, Vec<(ViewOption, bool)>),
     /// A statement about a type.
     Type(super::user_type::TypeStatement),
     /// CREATE SCHEMA.
@@ -137,6 +143,8 @@ impl ObjectStatement {
             }
             Self::DropIndex(_) => "DROP INDEX",
             Self::Trigger(statement) => statement.tag(),
+            Self::Policy(statement) => statement.tag(),
+            Self::SetViewOptions(..) => "ALTER VIEW",
             Self::Type(statement) => statement.tag(),
             Self::CreateSchema(_) => "CREATE SCHEMA",
             Self::SetSchemaOwner(..) => "ALTER SCHEMA",
@@ -193,6 +201,8 @@ pub(in crate::parser) fn parse(
         ObjectStatement::Type(statement)
     } else if let Some(statement) = reader.trigger_statement()? {
         ObjectStatement::Trigger(statement)
+    } else if let Some(statement) = reader.policy_statement()? {
+        ObjectStatement::Policy(statement)
     } else if reader.words(&["create", "schema"]) {
         reader.create_schema()?
     } else if reader.words(&["alter", "schema"]) {
@@ -298,6 +308,16 @@ impl DefinitionReader<'_, '_> {
             if tag != "ALTER MATERIALIZED VIEW" && self.words(&["set", "schema"]) {
                 return Ok(Some(ObjectStatement::SetSchema(tag, relation, self.simple_name()?)));
             }
+            if tag == "ALTER VIEW"
+                && let Some(change) = read_option_change(self.parser, self.sql)?
+            {
+                let mut options = super::read_view_options(&change.options)?;
+                options.iter_mut().for_each(|(_, is_on)| *is_on &= !change.reset);
+                if options.len() < change.options.len() {
+                    return Err(Error::unsupported("changing check_option"));
+                }
+                return Ok(Some(ObjectStatement::SetViewOptions(relation, options)));
+            }
             if self.words(&["owner", "to"]) {
                 let owner = self.role_name()?;
                 if self.parser.peek_token_ref().token != Token::Comma {
@@ -389,7 +409,7 @@ impl DefinitionReader<'_, '_> {
         Ok(fold(&self.new_identifier()?))
     }
 
-    fn name_or_text(&mut self) -> Result<String, Error> {
+    pub(super) fn name_or_text(&mut self) -> Result<String, Error> {
         Ok(fold(&self.by_sqlparser(Parser::parse_identifier)?))
     }
 

@@ -227,7 +227,7 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
             Statement::Analyze(analyze.table_name.clone().into_iter().collect())
         }
         Ast::Vacuum(_) => Statement::Vacuum(None),
-        Ast::UNLISTEN { .. } => Statement::Unlisten,
+
         Ast::Call(function) => Statement::Call(Box::new(function)),
         Ast::CreateTable(create) => Statement::CreateTable(Box::new(create)),
         Ast::Lock(lock) => Statement::LockTable(lock),

@@ -76,7 +76,9 @@ impl Statement {
             Self::Deallocate(None) => new("DEALLOCATE ALL", Session("DEALLOCATE"), Nowhere),
             Self::Analyze(_) => new("ANALYZE", Reads, Nowhere),
             Self::Vacuum(_) => new("VACUUM", Reads, Nowhere),
-            Self::Unlisten => new("UNLISTEN", Reads, Nowhere),
+            Self::Listen(_) => session("LISTEN"),
+            Self::Notify(..) => new("NOTIFY", Reads, Nowhere),
+            Self::Unlisten(_) => new("UNLISTEN", Reads, Nowhere),
             Self::Cursor(cursor) => cursor.properties(),
             Self::Query(_) => new("SELECT", Reads, Names).with_rows(),
             Self::Explain(tree) => {

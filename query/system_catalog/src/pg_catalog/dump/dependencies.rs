@@ -192,7 +192,7 @@ impl DependencyList<'_> {
                     .find(|(_, table, check)| table.id == id && check.name == *name)
                     .map(|(oid, ..)| object(PG_CONSTRAINT, oid)),
                 // A dump has these after all routines.
-                (TextPlace::Index(_) | TextPlace::Trigger(_), _) => None,
+                (TextPlace::Index(_) | TextPlace::Trigger(_) | TextPlace::Policy(_), _) => None,
             };
             part.into_iter().for_each(|part| self.add(part, routine(called), NORMAL));
         }

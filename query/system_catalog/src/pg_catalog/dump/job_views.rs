@@ -82,6 +82,8 @@ impl<'a> JobView<'a> {
             relreplident: 'n',
             relnatts: 0,
             relchecks: 0,
+            relrowsecurity: false,
+            relforcerowsecurity: false,
             relhastriggers: true,
             relispopulated: true,
         }

@@ -1,10 +1,7 @@
 //! `pg_stats`: the newest results of ANALYZE on any access node, for the tables that the role may read.
 
 use hypertide_meta::catalog::Table;
-use hypertide_runtime::{
-    access::{Object, Right},
-    statistics::column_samples::ValueDistribution,
-};
+use hypertide_runtime::statistics::column_samples::ValueDistribution;
 use hypertide_write::waits::survey::SessionSurvey;
 
 use crate::{
@@ -38,7 +35,7 @@ pub(crate) fn distributions(
 ) -> Vec<DistributionRow> {
     let mut rows = Vec::new();
     let tables = context.snapshot.image.catalog.tables();
-    for table in tables.filter(|table| context.rights.allows(Right::Read, Object::Table(table))) {
+    for table in tables.filter(|table| context.rights.reads_all_rows(table)) {
         let samples = survey.reports.values().filter_map(|report| report.samples.get(&table.id));
         let Some(newest) = samples.max_by_key(|sample| sample.taken_at) else { continue };
         for column in &table.columns.columns {
