@@ -225,6 +225,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(HYPERTIDE, "rebalancing", Some(14_023), Monitor, &FromCluster(cluster::rebalancing)),
     table(HYPERTIDE, "replicas", Some(14_024), Monitor, &FromCluster(cluster::replicas)),
     table(HYPERTIDE, "role_definitions", Some(14_097), Define, &FromSnapshot(definitions::role_definitions)),
+    table(HYPERTIDE, "stored_columns", Some(14_140), Monitor, &FromSnapshot(definitions::stored_columns)),
 ];
 
 const fn table(

@@ -38,6 +38,7 @@ pub(super) struct SourceStamp {
 /// The state in which the target was found to have the rows of a piece.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetStamp {
+    /// The CSN up to which commits are known to have left the rows alone.
     pub(super) snapshot: i64,
     /// Hash of the identity and the columns of the table.
     pub(super) table: i64,

@@ -338,8 +338,12 @@ impl<'a> RowCopier<'a> {
                 read_rows(&pair.target, "target", &query, progress, async |_| Ok(())).await?;
             if found == sent {
                 let ids: Vec<i64> = within.iter().map(|piece| piece.id).collect();
-                let record = record_compared(&ids, commits.stamp(table));
-                pair.target.batch_execute(&record).await.map_err(in_words)?;
+                if let Some(stamp) = commits.stamp(table) {
+                    pair.target
+                        .batch_execute(&record_compared(&ids, stamp))
+                        .await
+                        .map_err(in_words)?;
+                }
             } else {
                 let rows = report::name_rows(table, condition);
                 let line = format!("  {rows}: {sent} at the source, but {found} at the target");
@@ -348,10 +352,12 @@ impl<'a> RowCopier<'a> {
             Ok(Some(found.rows))
         };
         let read = self.in_parallel("comparing", ranges.into_iter().collect(), check).await?;
-        if !commits.are_known
+        if !commits.are_known()
             && (self.args.precopy || pieces.iter().any(|piece| piece.compared.is_some()))
         {
-            say!("at the target: each run reads all rows back, unless its role has pg_monitor");
+            say!(
+                "at the target: each run reads all rows back, unless its role has pg_monitor and its release is later than 0.4"
+            );
         } else if pieces.iter().any(|piece| piece.compared.is_some()) {
             say!(
                 "at the target: {} read back, the others proven unchanged",

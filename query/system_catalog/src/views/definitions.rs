@@ -48,6 +48,29 @@ pub(crate) fn definitions(image: &Image) -> Vec<TableDefinitionRow> {
 }
 
 typed_row! {
+    /// Rows of `hypertide.stored_columns`. Unlike `attnum`, the stored name tells a column from a dropped one of the same name.
+    pub(crate) struct StoredColumnRow {
+        table_schema: Text,
+        table_name: Text,
+        column_name: Text,
+        stored_name: Text,
+    }
+}
+
+pub(crate) fn stored_columns(image: &Image) -> Vec<StoredColumnRow> {
+    let mut rows = Vec::new();
+    for table in image.catalog.tables() {
+        rows.extend(table.columns.columns.iter().map(|column| StoredColumnRow {
+            table_schema: table.schema.clone(),
+            table_name: table.name.clone(),
+            column_name: column.name.clone(),
+            stored_name: column.stored.as_ref().unwrap_or(&column.name).clone(),
+        }));
+    }
+    rows
+}
+
+typed_row! {
     /// Rows of `hypertide.other_definitions`: the statements that recreate the views, and the sequences that belong to no table.
     pub(crate) struct OtherDefinitionRow {
         position: Int4,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use hypertide_proto::ids::Csn;
 use tokio_postgres::{Client, Error, error::SqlState};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,8 +19,9 @@ const TABLES: &str = "
     SELECT name, oid, concat_ws(' ', hypertide_cluster(), oid, columns,
         (SELECT string_agg(concat(oid, quote_literal(enumlabel)), ' ' ORDER BY oid) FROM pg_catalog.pg_enum))
     FROM (SELECT name, to_regclass(name)::oid AS oid FROM unnest($1::text[]) AS name) AS named LEFT JOIN (
-        SELECT attrelid, string_agg(concat_ws(' ', attnum, attname, atttypid, atttypmod), ' ' ORDER BY attnum) AS columns
-        FROM pg_catalog.pg_attribute GROUP BY attrelid
+        SELECT attrelid, string_agg(concat_ws(' ', attname, stored_name, atttypid, atttypmod), ' ' ORDER BY attnum) AS columns
+        FROM (SELECT to_regclass(format('%I.%I', table_schema, table_name))::oid AS relid, column_name, stored_name FROM hypertide.stored_columns) AS s
+            JOIN pg_catalog.pg_attribute ON attrelid = relid AND attname = column_name GROUP BY attrelid
     ) AS described ON attrelid = oid";
 
 const CHUNKS: &str = "
@@ -33,9 +35,8 @@ const CHUNKS: &str = "
 pub(super) struct TargetCommits {
     /// A snapshot from before the list was read.
     snapshot: i64,
+    /// Empty if the role may not see the commits, or the server is too old.
     tables: BTreeMap<String, TableCommits>,
-    /// False if the role may not see the commits.
-    pub(super) are_known: bool,
 }
 
 struct TableCommits {
@@ -52,13 +53,18 @@ struct ChunkCommit {
 
 impl TargetCommits {
     pub(super) async fn read(target: &Client, names: &[&str]) -> Result<Self, Error> {
-        let snapshot = target.query_one("SELECT hypertide_snapshot()", &[]).await?.try_get(0)?;
-        let rows = match target.query(CHUNKS, &[]).await {
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => None,
-            rows => Some(rows?),
+        let index: i64 = target.query_one("SELECT hypertide_snapshot()", &[]).await?.try_get(0)?;
+        let snapshot = Csn::snapshot(index.cast_unsigned()).0.cast_signed();
+        let mut tables = BTreeMap::new();
+        let hidden = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::UNDEFINED_TABLE];
+        let identities = match target.query(TABLES, &[&names]).await {
+            Err(error) if error.code().is_some_and(|code| hidden.contains(code)) => {
+                return Ok(Self { snapshot, tables });
+            }
+            rows => rows?,
         };
         let mut chunks = BTreeMap::<Option<u32>, Vec<ChunkCommit>>::new();
-        for row in rows.iter().flatten() {
+        for row in target.query(CHUNKS, &[]).await? {
             let range =
                 KeyRange { column: row.try_get(1)?, start: row.try_get(2)?, end: row.try_get(3)? };
             let chunk = ChunkCommit {
@@ -68,28 +74,28 @@ impl TargetCommits {
             };
             chunks.entry(row.try_get(0)?).or_default().push(chunk);
         }
-        let mut tables = BTreeMap::new();
-        for row in target.query(TABLES, &[&names]).await? {
+        for row in identities {
             let identity = xxh3_64(row.try_get::<_, &str>(2)?.as_bytes()).cast_signed();
             let chunks = chunks.remove(&row.try_get::<_, Option<u32>>(1)?).unwrap_or_default();
             tables.insert(row.try_get(0)?, TableCommits { identity, chunks });
         }
-        Ok(Self { snapshot, tables, are_known: rows.is_some() })
+        Ok(Self { snapshot, tables })
     }
 
-    fn table(&self, name: &str) -> &TableCommits {
-        self.tables.get(name).expect("the query returns each name")
+    pub(super) fn are_known(&self) -> bool {
+        !self.tables.is_empty()
     }
 
     /// Returns the stamp for rows that are read from now on.
-    pub(super) fn stamp(&self, table: &str) -> TargetStamp {
-        TargetStamp { snapshot: self.snapshot, table: self.table(table).identity }
+    pub(super) fn stamp(&self, table: &str) -> Option<TargetStamp> {
+        Some(TargetStamp { snapshot: self.snapshot, table: self.tables.get(table)?.identity })
     }
 
     /// Returns true if no commit since the comparison of a piece can have touched its rows.
     pub(super) fn is_untouched(&self, piece: &Piece) -> bool {
-        let Some(compared) = piece.compared.filter(|_| self.are_known) else { return false };
-        let table = self.table(&piece.table);
+        let Some((compared, table)) = piece.compared.zip(self.tables.get(&piece.table)) else {
+            return false;
+        };
         let span = piece.range.to_span();
         compared.table == table.identity
             && table.chunks.iter().all(|chunk| {
@@ -100,7 +106,11 @@ impl TargetCommits {
 
     /// Returns true if a write to this piece would touch chunks of all other pieces, as in an ordinary table.
     pub(super) fn shares_chunks(&self, piece: &Piece) -> bool {
-        self.table(&piece.table).chunks.iter().any(|chunk| chunk.time_column != piece.range.column)
+        self.tables
+            .get(&piece.table)
+            .into_iter()
+            .flat_map(|table| &table.chunks)
+            .any(|chunk| chunk.time_column != piece.range.column)
     }
 }
 
@@ -120,9 +130,12 @@ impl<'a> ExclusiveWrite<'a> {
     /// Commits. The pieces that the transaction has written must not count as compared.
     pub(super) async fn commit(self, pieces: &mut [Piece]) -> Result<(), Error> {
         self.target.batch_execute("COMMIT").await?;
-        let snapshot =
+        let index: i64 =
             self.target.query_one("SELECT hypertide_last_commit()", &[]).await?.try_get(0)?;
-        let stamp = TargetStamp { snapshot, ..self.before.stamp(self.table) };
+        let mut stamp =
+            self.before.stamp(self.table).expect("a refused query fails the transaction");
+        // A later commit in the same log entry may be that of another writer.
+        stamp.snapshot = Csn::at(index.cast_unsigned(), 0).0.cast_signed();
         let mut ids = Vec::new();
         for piece in pieces
             .iter_mut()
