@@ -61,7 +61,8 @@ use hypertide_distributed::{OwnRows, Snapshot};
 use hypertide_meta::catalog::RoleId;
 use hypertide_proto::tls::ClientCertificate;
 use hypertide_runtime::{
-    Error, SqlState, TransactionStatus, backends::Backend, metrics, settings::Settings,
+    Error, SqlState, TransactionStatus, backends::Backend, backends::statement_log::StatementRun,
+    metrics, settings::Settings,
 };
 use hypertide_system_catalog::search_path::SearchPath;
 use hypertide_write::{
@@ -112,6 +113,8 @@ pub struct Session {
     running: bool,
     /// True while a COPY holds the block's writer; the block cannot continue without it.
     pub(crate) copying: bool,
+    /// The time of a COPY that waits for its rows.
+    pub(crate) copy_run: Option<StatementRun>,
 }
 
 /// The facts of a login. The copies of a session take them whole.
@@ -174,6 +177,7 @@ impl Session {
             current: CurrentStatement::default(),
             running: false,
             copying: false,
+            copy_run: None,
         }
     }
 
@@ -223,7 +227,8 @@ impl Session {
         let took = began.elapsed();
         metrics::statement_took(took);
         self.count_statement(began, took, result.as_ref().err());
-        if result.is_err() {
+        if let Err(error) = &result {
+            self.log_error(error);
             self.fail();
         }
         self.note_superuser();
@@ -244,6 +249,7 @@ impl Session {
     /// Marks the block as failed after an error outside of a statement, such as one while rows were being sent.
     pub fn fail(&mut self) {
         (self.running, self.copying) = (false, false);
+        self.copy_run = None;
         self.block.fail();
         self.end_unused_locks();
     }

@@ -10,6 +10,9 @@
 //! - The text of a statement is kept without passwords.
 
 pub mod slow_statements;
+pub mod statement_log;
+mod statement_text;
+pub mod statement_totals;
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +30,10 @@ use hypertide_sql::parser::role::without_password;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use self::slow_statements::{SlowStatement, SlowStatementLog};
+use self::{
+    slow_statements::{SlowStatement, SlowStatementLog},
+    statement_totals::StatementTotals,
+};
 use crate::{
     Error, SqlState,
     statistics::node_load::{LatencyCounts, LatencyHistogram},
@@ -79,6 +85,7 @@ struct Running {
     by_pid: BTreeMap<i32, Arc<Backend>>,
     latencies: Arc<LatencyHistogram>,
     slow: Arc<SlowStatementLog>,
+    totals: Arc<StatementTotals>,
 }
 
 /// A backend.
@@ -97,6 +104,7 @@ pub struct Backend {
     activity: Mutex<Activity>,
     latencies: Arc<LatencyHistogram>,
     slow: Arc<SlowStatementLog>,
+    totals: Arc<StatementTotals>,
 }
 
 /// A backend as `pg_stat_activity` shows it on any access node.
@@ -151,6 +159,10 @@ pub struct Activity {
     pub is_queued: bool,
     #[serde(skip)]
     cancel: CancellationToken,
+    #[serde(skip)]
+    database_name: String,
+    #[serde(skip)]
+    has_logged_error: bool,
 }
 
 /// Place of a backend among the others, until it is dropped.
@@ -211,6 +223,8 @@ impl Backends {
             certificate: None,
             snapshot: None,
             is_queued: false,
+            database_name: String::new(),
+            has_logged_error: false,
             database: None,
             cancel: CancellationToken::new(),
         };
@@ -225,6 +239,7 @@ impl Backends {
             ended: CancellationToken::new(),
             activity: Mutex::new(activity),
             slow: Arc::clone(&running.slow),
+            totals: Arc::clone(&running.totals),
             latencies: Arc::clone(&running.latencies),
         });
         running.by_pid.insert(pid, Arc::clone(&backend));
@@ -245,6 +260,10 @@ impl Backends {
     /// Returns the latest slow statements.
     pub fn slow_statements(&self) -> Vec<SlowStatement> {
         self.lock().slow.list()
+    }
+
+    pub fn statement_totals(&self) -> Arc<StatementTotals> {
+        Arc::clone(&self.lock().totals)
     }
 
     /// Returns the number of backends in a database.
@@ -339,8 +358,10 @@ impl Backend {
     }
 
     /// Notes the database of the backend's session.
-    pub fn set_database(&self, database: DatabaseId) {
-        self.lock().database = Some(database);
+    pub fn set_database(&self, database: DatabaseId, name: &str) {
+        let mut activity = self.lock();
+        activity.database = Some(database);
+        name.clone_into(&mut activity.database_name);
     }
 
     /// Cancels the running statement or ends the backend.
@@ -369,6 +390,7 @@ impl Backend {
         let mut activity = self.lock();
         self.record_if_slow(&activity, now);
         activity.active = true;
+        activity.has_logged_error = false;
         activity.snapshot = None;
         if activity.statement != sql {
             activity.statement = visible(sql);
@@ -408,6 +430,7 @@ impl Backend {
         let now = Utc::now();
         self.record_if_slow(&activity, now);
         activity.active = false;
+        activity.has_logged_error = false;
         activity.status = status;
         activity.snapshot = snapshot;
         activity.transaction_began = transaction;

@@ -34,6 +34,9 @@ use crate::{Error, SqlState};
 
 /// Setting that chooses the triggers that fire.
 pub const REPLICATION_ROLE: &str = "session_replication_role";
+/// Settings that choose the statements for the log, by kind and by time.
+pub const LOG_STATEMENT: &str = "log_statement";
+pub const LOG_DURATION: &str = "log_min_duration_statement";
 /// Setting with the replication factor of new hypertables. Until a client sets it, it shows the default of the cluster.
 pub const DEFAULT_FACTOR: &str = "timescaledb.hypertable_replication_factor_default";
 
@@ -259,7 +262,8 @@ impl Settings {
             let default = known.default_value();
             let shown = |value: Option<&str>| {
                 let value = value.unwrap_or(default);
-                let millis = parse_millis(value).filter(|_| matches!(kind, Kind::Millis));
+                let millis = parse_millis(value)
+                    .filter(|_| matches!(kind, Kind::Millis | Kind::OptionalMillis));
                 millis.map_or_else(|| value.to_owned(), |millis| millis.to_string())
             };
             let (type_name, bounds) = match *kind {
@@ -269,6 +273,7 @@ impl Settings {
                     ("integer", default.parse().ok().map(|only| (only, only)))
                 }
                 Kind::Millis => ("integer", Some((0, MILLIS_MAX))),
+                Kind::OptionalMillis => ("integer", Some((-1, MILLIS_MAX))),
                 Kind::Int(min, max) => ("integer", Some((min, max))),
                 Kind::Fraction => ("real", None),
                 Kind::FloatDigits => ("integer", Some((1, 3))),
@@ -280,7 +285,7 @@ impl Settings {
                 value: shown(self.get(name)),
                 initial: shown(self.initial(&name.to_ascii_lowercase())),
                 default: shown(None),
-                unit: matches!(kind, Kind::Millis).then_some("ms"),
+                unit: matches!(kind, Kind::Millis | Kind::OptionalMillis).then_some("ms"),
                 type_name,
                 bounds,
                 words: kind.words(),

@@ -122,6 +122,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
 
     table(PG_CATALOG, "pg_stat_all_indexes", None, Any, &FromStatistics(statistics::relations::indexes)),
     table(PG_CATALOG, "pg_stat_all_tables", None, Any, &FromStatistics(statistics::relations::tables)),
+    table(PG_CATALOG, statistics::statements::NAME, Some(14_190), Any, &FromStatistics(statistics::statements::totals)),
     table(PG_CATALOG, "pg_stat_archiver", None, Any, &FromSession(statistics::server::archiver)),
     table(PG_CATALOG, "pg_stat_bgwriter", None, Any, &FromSession(statistics::server::background_writer)),
     table(PG_CATALOG, "pg_stat_database", None, Any, &FromStatistics(statistics::server::databases)),
@@ -325,10 +326,13 @@ pub async fn read_table(
     let samples;
     let mut context = context;
     let with_samples;
-    if name == "pg_stats" {
+    if name == "pg_stats" || name == statistics::statements::NAME {
         // Its survey is too large to share with the other views.
         let database = context.snapshot.image.catalog.database_id();
-        samples = context.waits.survey_samples(context.waiter, database).await.into();
+        samples = match name {
+            "pg_stats" => context.waits.survey_samples(context.waiter, database).await.into(),
+            _ => context.waits.survey_statement_totals(context.waiter).await.into(),
+        };
         with_samples = SystemTableContext { statistics: &samples, ..*context };
         context = &with_samples;
     } else if table.rows.needs_statistics() {
@@ -352,7 +356,8 @@ mod tests {
         for SystemTable { schema, name, oid, layout, .. } in SYSTEM_TABLES.iter() {
             assert!(names.insert((schema, name)), "{schema}.{name} occurs twice");
             assert!(oids.insert(oid), "the OID of {name} is taken");
-            let is_own = (14_000..16_384).contains(oid) && *schema != PG_CATALOG;
+            let is_own = (14_000..16_384).contains(oid)
+                && (*schema != PG_CATALOG || *name == statistics::statements::NAME);
             assert!(
                 is_own || layout.is_some_and(|layout| layout.oid == *oid),
                 "{schema}.{name} has the OID {oid}"

@@ -19,6 +19,7 @@ use hypertide_meta::{
 use hypertide_runtime::{
     Error, Settings,
     access::{Object, Right, Rights, check_unrevoked, valid_role},
+    settings::{LOG_DURATION, LOG_STATEMENT, REPLICATION_ROLE},
 };
 use hypertide_sql::parser::set::SettingScope;
 
@@ -32,9 +33,11 @@ pub(crate) const AUTHORIZATION: &str = "session_authorization";
 const NO_ROLE: &str = "none";
 
 impl Session {
-    /// Refuses a setting that is for superusers, since it turns off the triggers of other roles' tables.
+    /// Refuses a setting that is for superusers, since it turns off the log, or the triggers of other roles' tables.
     pub(crate) fn check_may_set(&self, name: &str) -> Result<(), Error> {
-        let is_refused = name.eq_ignore_ascii_case(hypertide_runtime::settings::REPLICATION_ROLE)
+        let is_refused = [REPLICATION_ROLE, LOG_STATEMENT, LOG_DURATION]
+            .iter()
+            .any(|own| name.eq_ignore_ascii_case(own))
             && !self.rights(&self.engine.catalog.image())?.is_superuser();
         match is_refused {
             true => Err(Error::of(

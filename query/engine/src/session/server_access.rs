@@ -17,7 +17,10 @@ use crate::{Engine, Session};
 impl Session {
     /// Makes the session's statements those of a backend, whose client may have shown a certificate.
     pub fn set_backend(&mut self, backend: Arc<Backend>, certificate: Option<ClientCertificate>) {
-        backend.set_database(self.engine.scope().database);
+        backend.set_database(
+            self.engine.scope().database,
+            self.engine.catalog.image().catalog.database_name(),
+        );
         self.waiter.set_backend(&backend);
         self.backend = Some(backend);
         self.login.certificate = certificate;

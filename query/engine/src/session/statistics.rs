@@ -2,6 +2,7 @@
 
 mod analyze;
 pub(super) mod count_rows;
+mod statement_log;
 
 use std::{
     sync::atomic::Ordering,

@@ -150,7 +150,8 @@ impl Session {
     }
 
     fn end_preparing<T>(&mut self, sql: &str, result: Result<T, Error>) -> Result<T, Error> {
-        if result.is_err() {
+        if let Err(error) = &result {
+            self.log_error(error);
             self.count_refusal();
             self.fail();
         }
@@ -217,6 +218,7 @@ impl Session {
             }
         }
         self.note_statement(&statement.sql);
+        let run = self.begin_run(&statement.sql);
         let began = self.begin_statement();
         if let Some(count) = first_rows
             && matches!(self.executed_statement(statement), Statement::Query(_))
@@ -244,7 +246,11 @@ impl Session {
         };
         let result = Box::pin(running).await;
         let result = self.end_statement(began, result).await;
-        result.map_err(|error| error.at(&statement.sql))
+        let reply = result.map_err(|error| error.at(&statement.sql))?;
+        Ok(match run {
+            Some(run) => reply.counted_in(run, &mut self.copy_run),
+            None => reply,
+        })
     }
 
     /// Notes the tables of which a statement of a block gives all columns to its client.
@@ -313,6 +319,9 @@ impl Session {
         let began = self.begin_statement();
         let result = Box::pin(copy.finish(self)).await;
         let result = self.end_statement(began, result).await;
+        if let Some(mut run) = self.copy_run.take() {
+            run.rows = result.as_ref().ok().copied();
+        }
         result.map(|rows| format!("COPY {rows}"))
     }
 
@@ -333,7 +342,9 @@ impl Session {
         if self.status() == TransactionStatus::Failed {
             return Err(failed_block());
         }
-        self.note_statement(&format!("bulk ingest into {table}"));
+        let text = Arc::from(format!("bulk ingest into {table}"));
+        self.note_statement(&text);
+        let run = self.begin_run(&text);
         let began = self.begin_statement();
         let result = Box::pin(async {
             finish_last_commit(self).await?;
@@ -341,6 +352,9 @@ impl Session {
         })
         .await;
         let result = result.map_err(|error| self.name_types_in(error));
+        if let Some(mut run) = run {
+            run.rows = result.as_ref().ok().copied();
+        }
         self.end_statement(began, result).await
     }
 

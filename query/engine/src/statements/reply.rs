@@ -2,7 +2,9 @@
 
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::SendableRecordBatchStream;
-use hypertide_runtime::Error;
+use futures::{Stream, StreamExt, TryStreamExt};
+use hypertide_runtime::{Error, backends::statement_log::StatementRun};
+use std::task::Poll;
 
 use crate::dml::copy::from::CopyIn;
 
@@ -95,4 +97,75 @@ impl std::fmt::Debug for Reply {
             Self::CopyOut { .. } => "CopyOut",
         })
     }
+}
+
+impl Reply {
+    /// Lets a run last until the last row, and count the rows. That of a COPY FROM waits in `copying`.
+    pub(super) fn counted_in(
+        self,
+        mut run: StatementRun,
+        copying: &mut Option<StatementRun>,
+    ) -> Self {
+        let count_batches = |stream: SendableRecordBatchStream, run| -> SendableRecordBatchStream {
+            let schema = stream.schema();
+            Box::pin(RecordBatchStreamAdapter::new(
+                schema,
+                count_rows(stream.err_into().boxed(), run, RecordBatch::num_rows).err_into(),
+            ))
+        };
+        match self {
+            Self::Rows { schema, stream, tag, counted } => {
+                return Self::Rows { schema, stream: count_batches(stream, run), tag, counted };
+            }
+            Self::CopyOut { columns, rows } => {
+                let rows = match rows {
+                    CopyOut::Lines { header, rows } => CopyOut::Lines {
+                        header,
+                        rows: count_rows(rows, run, |own| own.rows().count()).boxed(),
+                    },
+                    CopyOut::Binary(rows) => CopyOut::Binary(count_batches(rows, run)),
+                    CopyOut::Parquet(rows) => {
+                        CopyOut::Parquet(count_rows(rows, run, |own| own.rows).boxed())
+                    }
+                };
+                return Self::CopyOut { columns, rows };
+            }
+            Self::Done(ref tag) => {
+                run.rows =
+                    Some(tag.rsplit_once(' ').and_then(|(_, rows)| rows.parse().ok()).unwrap_or(0))
+            }
+            Self::CopyIn(_) => *copying = Some(run),
+            Self::Empty => {}
+        }
+        self
+    }
+}
+
+/// A client may leave rows unread, so the run counts as a success unless it ends while it waits for some.
+fn count_rows<T>(
+    mut rows: futures::stream::BoxStream<'static, Result<T, Error>>,
+    run: StatementRun,
+    count: fn(&T) -> usize,
+) -> impl Stream<Item = Result<T, Error>> {
+    let (mut open, mut sum) = (Some(run), 0);
+    futures::stream::poll_fn(move |context| {
+        let next = rows.poll_next_unpin(context);
+        let Some(run) = &mut open else { return next };
+        match &next {
+            Poll::Pending => run.rows = None,
+            Poll::Ready(Some(Ok(some))) => {
+                sum += count(some) as u64;
+                run.rows = Some(sum);
+            }
+            Poll::Ready(Some(Err(error))) => {
+                run.fail(error);
+                open = None;
+            }
+            Poll::Ready(None) => {
+                run.rows = Some(sum);
+                open = None;
+            }
+        }
+        next
+    })
 }

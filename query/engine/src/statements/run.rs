@@ -45,6 +45,7 @@ pub(crate) async fn run(
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    session.log_statement(prepared);
     if let Some(literals) = prepared.literals.as_ref().filter(|own| own.may_differ(session)) {
         Box::pin(prepared::check_literals(session, prepared, literals)).await?;
     }

@@ -84,6 +84,8 @@ const SETTINGS: &[Known] = &[
     Known("lc_time", "C", Kind::Text),
     Known("lock_timeout", "0", Kind::Millis),
     Known("log_destination", "stderr", Kind::Fixed),
+    Known(super::LOG_DURATION, "1s", Kind::OptionalMillis),
+    Known(super::LOG_STATEMENT, "ddl", Kind::Enum(&["none", "ddl", "mod", "all"])),
     Known("logging_collector", "off", Kind::Fixed),
     Known("maintenance_work_mem", "64MB", Kind::Text),
     Known("max_connections", "500", Kind::Fixed),

@@ -53,6 +53,8 @@ frequent_values! {
     idle_timeout: "idle_session_timeout",
     isolation: "transaction_isolation",
     lock_timeout: "lock_timeout",
+    log_duration: "log_min_duration_statement",
+    log_statement: "log_statement",
     plan_cache: "hypertide.enable_plan_cache",
     read_only: "transaction_read_only",
     role: "role",

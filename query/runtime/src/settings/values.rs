@@ -26,6 +26,8 @@ pub(super) enum Kind {
     FloatDigits,
     /// Milliseconds, or a number with a unit.
     Millis,
+    /// The same, or -1 for never.
+    OptionalMillis,
     /// An integer within these bounds.
     Int(i64, i64),
     /// A number from 0 to 1.
@@ -91,7 +93,8 @@ pub(super) fn check(known: &Known, value: &str, settings: &Settings) -> Result<S
         }
         Kind::Off => parse_bool(value).map(|_| "off".to_owned()),
         Kind::FloatDigits => one_of(&["1", "2", "3"], value.trim()),
-        Kind::Millis => parse_millis(value).map(|_| value.trim().to_owned()),
+        Kind::OptionalMillis if value.trim() == "-1" => Some("-1".to_owned()),
+        Kind::Millis | Kind::OptionalMillis => parse_millis(value).map(|_| value.trim().to_owned()),
         Kind::Int(min, max) => value
             .trim()
             .parse::<i64>()

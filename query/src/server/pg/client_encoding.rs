@@ -33,11 +33,15 @@ pub(super) fn decode_parameters(
 /// Appends a message that holds no rows. Characters that the client cannot receive become `?`.
 pub(super) fn append_message(message: &[u8], encoding: TextEncoding, out: &mut Vec<u8>) {
     let kind = message.first().filter(|_| encoding != TextEncoding::Utf8);
-    let Some(kind @ (b'E' | b'N' | b'S' | b'T')) = kind else {
+    let Some(kind @ (b'A' | b'E' | b'N' | b'S' | b'T')) = kind else {
         return out.extend_from_slice(message);
     };
     let (_, body) = message.split_at(HEADER_BYTES);
     match kind {
+        b'A' => {
+            let (pid, texts) = body.split_at(size_of::<i32>());
+            append_frame(*kind, &[pid, &encoding.encode_lossy(texts)].concat(), out);
+        }
         b'T' => append_frame(*kind, &encode_column_names(body, encoding), out),
         _ => append_frame(*kind, &encoding.encode_lossy(body), out),
     }

@@ -340,6 +340,7 @@ impl Connection {
         shown.context = error.context.clone().or(interrupted_at);
         let error = &shown;
         metrics::statement_failed(error);
+        self.session.log_error(error);
         if self.session.status() == TransactionStatus::Open {
             self.session.fail();
         }

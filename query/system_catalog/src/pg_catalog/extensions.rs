@@ -25,7 +25,7 @@ static EXTENSIONS: [AvailableExtension; 9] = [
     extension("timescaledb_toolkit", "1.21.0", "has mergeable statistics such as stats_agg and percentile_agg"),
     extension("btree_gin", "1.3", ONLY_FOR_INDEXES),
     extension("btree_gist", "1.7", ONLY_FOR_INDEXES),
-    extension("pg_stat_statements", "1.10", "only its name exists; its view and functions are missing"),
+    extension("pg_stat_statements", "1.10", "its view always exists"),
     extension("pg_trgm", "1.6", "has its similarity functions and operators, which use no index"),
     extension("pgcrypto", "1.3", "has hashes, password hashes and random bytes, but no encryption"),
     extension("uuid-ossp", "1.1", "generates UUIDs of the versions 1, 3, 4 and 5"),

@@ -5,3 +5,4 @@
 pub(crate) mod columns;
 pub(crate) mod relations;
 pub(crate) mod server;
+pub(crate) mod statements;

@@ -19,7 +19,11 @@ use hypertide_proto::{
 };
 use hypertide_runtime::{
     Error,
-    backends::{BackendReport, BackendSignal, Backends, slow_statements::SlowStatement},
+    backends::{
+        BackendReport, BackendSignal, Backends,
+        slow_statements::SlowStatement,
+        statement_totals::{ShapeKey, ShapeTotals},
+    },
     statistics::{ResetTarget, StatisticsReport, column_samples::TableSample, node_load::NodeLoad},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -45,6 +49,9 @@ pub enum SessionQuestion {
     Samples(DatabaseId),
     /// Lists only the slow statements.
     SlowStatements,
+    /// Lists only the totals of statements.
+    StatementTotals,
+    ResetStatementTotals,
     /// Lists only the load.
     Load,
     /// Lists the sessions, and those of these waits that have looked at their locks again.
@@ -67,6 +74,8 @@ pub struct NodeReport {
     pub backends: Vec<BackendReport>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow: Vec<SlowStatement>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub totals: Vec<(ShapeKey, ShapeTotals)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) statistics: Option<StatisticsReport>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -206,6 +215,16 @@ impl WaitRegistry {
         self.ask_about_counters(client, SessionQuestion::Samples(database), "shown").await
     }
 
+    /// Asks all access nodes for the totals of their statements.
+    pub async fn survey_statement_totals(&self, client: &LockWaiter) -> SessionSurvey {
+        self.ask_about_counters(client, SessionQuestion::StatementTotals, "shown").await
+    }
+
+    /// Lets all access nodes forget these totals.
+    pub async fn reset_statement_totals(&self, client: &LockWaiter) {
+        self.ask_about_counters(client, SessionQuestion::ResetStatementTotals, "reset").await;
+    }
+
     /// Sets counters to 0 on all access nodes.
     pub async fn reset_statistics(&self, client: &LockWaiter, target: ResetTarget) {
         self.ask_about_counters(client, SessionQuestion::ResetStatistics(target), "reset").await;
@@ -217,10 +236,12 @@ impl WaitRegistry {
         question: SessionQuestion,
         effect: &str,
     ) -> SessionSurvey {
-        let since = if matches!(question, SessionQuestion::Samples(_)) {
-            ClusterVersion::ROUTINES
-        } else {
-            ClusterVersion::DATABASES
+        let since = match question {
+            SessionQuestion::StatementTotals | SessionQuestion::ResetStatementTotals => {
+                ClusterVersion::APPLICATIONS
+            }
+            SessionQuestion::Samples(_) => ClusterVersion::ROUTINES,
+            _ => ClusterVersion::DATABASES,
         };
         let all_count = self.catalog.image().catalog.cluster_version() >= since;
         let survey =
@@ -292,6 +313,14 @@ impl WaitRegistry {
     async fn answer(&self, question: SessionQuestion) -> Result<NodeReport, RpcError> {
         Ok(match question {
             SessionQuestion::Waits => self.report(),
+            SessionQuestion::StatementTotals => NodeReport {
+                totals: self.backends.statement_totals().list(),
+                ..NodeReport::default()
+            },
+            SessionQuestion::ResetStatementTotals => {
+                self.backends.statement_totals().reset();
+                NodeReport::default()
+            }
             SessionQuestion::Load => NodeReport {
                 load: Some(self.statistics.read_load(self.backends.latencies())),
                 ..NodeReport::default()

@@ -53,6 +53,7 @@ const FUNCTIONS: &[(&str, BatchBody)] = &[
     ("pg_stat_get_tuples_updated", |call| read_counter(call, |table| table.updated)),
     ("pg_stat_reset", reset_counters),
     ("pg_stat_reset_single_table_counters", reset_counters),
+    ("pg_stat_statements_reset", reset_statements),
 ];
 
 /// A call for a batch of rows.
@@ -67,7 +68,7 @@ struct BatchCall<'a> {
 pub(super) fn find(name: &str, frame: &Frame) -> Option<ScalarUDF> {
     let (name, body) = *FUNCTIONS.iter().find(|(known, _)| *known == name)?;
     let declared =
-        PgType::of(catalog().procedures(name).first().expect("PostgreSQL has the function").result);
+        catalog().procedures(name).first().map_or(PgType::VOID, |own| PgType::of(own.result));
     // The only value of the type `void` is an empty text.
     let result =
         if declared == PgType::VOID { DataType::Utf8 } else { catalog().arrow_type(declared) };
@@ -164,6 +165,20 @@ fn reset_counters(call: &BatchCall<'_>) -> BatchResult {
     wait_for(async {
         for target in targets {
             engine.waits.reset_statistics(&facts.waiter, target).await;
+        }
+        return_void(call)
+    })
+}
+
+fn reset_statements(call: &BatchCall<'_>) -> BatchResult {
+    let Frame { engine, facts, rights, .. } = call.frame;
+    rights.check(Right::Define, Object::Function(call.name))?;
+    if call.argument.is_some() {
+        return Err(Error::unsupported(format_args!("{} with arguments", call.name)));
+    }
+    wait_for(async {
+        if call.rows > 0 {
+            engine.waits.reset_statement_totals(&facts.waiter).await;
         }
         return_void(call)
     })
