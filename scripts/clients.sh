@@ -217,7 +217,7 @@ fi
 unset "${!PG@}" HYPERTIDE_DIR HYPERTIDE_PG HYPERTIDE_FLIGHT HYPERTIDE_ACCESS HYPERTIDE_CERTS HYPERTIDE_ROLE
 export PATH=/usr/lib/postgresql/15/bin:$PATH:/usr/sbin NODE_PATH=$installed/node/node_modules
 export PYTHONPATH=$jobs PYTHONPYCACHEPREFIX=$installed/bytecode PSQLRC=/dev/null TZ=UTC
-export DO_NOT_TRACK=true MLFLOW_DISABLE_TELEMETRY=true
+export DO_NOT_TRACK=true MLFLOW_DISABLE_TELEMETRY=true MLFLOW_MODEL_CATALOG_URI=''
 mkdir -p "$installed/logs"
 
 failures=0

@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import re
 import shutil
 import socket
 import struct
@@ -135,6 +136,8 @@ with serving(subprocess.Popen(php), f"http://{FRONTEND}/robots.txt"):
     finally:
         server.terminate()
         server.wait()
-        print(Path("server.log").read_text())
+        work, _, shutdown = Path("server.log").read_text().partition("Exiting ...")
+        # Its processes end in any order, and complain about each other.
+        print(work, re.sub(r".*cannot .*(service|IPC).*\n", "", shutdown))
 if IS_HYPERTIDE:
     expect(sql("SELECT count(*) FROM timescaledb_information.jobs WHERE proc_name = 'policy_compression'"), [(7,)])

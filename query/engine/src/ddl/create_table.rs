@@ -264,8 +264,6 @@ pub(super) fn check(create: &CreateTable) -> Result<(), Error> {
         (create.query.is_some(), "CREATE TABLE AS with column types"),
         (create.like.is_some(), "CREATE TABLE LIKE without parentheses"),
         (create.inherits.is_some(), "INHERITS"),
-        (create.partition_of.is_some(), "PARTITION OF (use create_hypertable instead)"),
-        (create.partition_by.is_some(), "PARTITION BY (use create_hypertable instead)"),
     ];
     if let Some((_, what)) = refused.iter().find(|(found, _)| *found) {
         return Err(Error::unsupported(what));
