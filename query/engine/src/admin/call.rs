@@ -36,7 +36,7 @@ use self::{
     bound_call::{BoundCall, arguments_of},
     row_calls::RowCalls,
 };
-use super::{registry, set_config::SET_CONFIG};
+use super::{descriptor::FunctionEffect, registry, set_config::SET_CONFIG};
 use crate::{
     Session,
     session::{Frame, frame::ComputedTables, plan_query},
@@ -76,6 +76,14 @@ impl TakenCalls {
         }
     }
 
+    fn writes(&self) -> bool {
+        let writes = |call: &BoundCall| call.admin.effect == FunctionEffect::Writes;
+        match &self.form {
+            CallForm::Once(call) => writes(call),
+            CallForm::PerRow(rows) => rows.calls.iter().any(writes),
+        }
+    }
+
     /// Returns the syntax that gives the arguments.
     fn argument_syntax(&self) -> &dyn SyntaxTree {
         match &self.form {
@@ -103,6 +111,9 @@ pub(crate) async fn run_all(
     calls: &[TakenCalls],
     values: &[ScalarValue],
 ) -> Result<ComputedTables, Error> {
+    if calls.iter().any(TakenCalls::writes) {
+        session.log_administration();
+    }
     let mut tables: ComputedTables = Vec::with_capacity(calls.len());
     for TakenCalls { table, form } in calls {
         let frame = session.frame().await?;

@@ -129,6 +129,7 @@ impl Catalog {
             lines: self.lines.clone(),
             dropped_chunks: self.dropped_chunks.clone(),
             tierings: self.tierings.clone(),
+            notifications: self.notifications.clone(),
         })
     }
 

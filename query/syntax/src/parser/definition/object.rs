@@ -27,8 +27,6 @@ pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
 /// Statements that can change the owner or the schema of a relation.
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
-/// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 1] = ["DROP RULE"];
 
 /// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
 pub const AGGREGATE_TRIGGER: &str = "hypertide_aggregate";
@@ -332,8 +330,10 @@ impl DefinitionReader<'_, '_> {
     }
 
     fn drop_absent(&mut self) -> Result<Option<ObjectStatement>, Error> {
-        let tag = ABSENT_TAGS.into_iter().find(|tag| self.phrase(&format!("{tag} IF EXISTS")));
-        let Some(tag) = tag else { return Ok(None) };
+        let tag = "DROP RULE";
+        if !self.phrase("DROP RULE IF EXISTS") {
+            return Ok(None);
+        }
         let names = vec![self.name()?];
         expect(self.parser, "on", self.sql)?;
         self.name()?;
