@@ -142,7 +142,8 @@ pub(super) async fn drop_contents(session: &mut Session, schema: &str) -> Result
     let image = session.snapshot().await?.image;
     let types: Vec<_> =
         image.catalog.user_types().filter(|own| own.header.schema == schema).collect();
-    for own in types {
+    // A composite type is younger than the types of its attributes.
+    for own in types.into_iter().rev() {
         note_cascade(session, format_args!("type {}", own.header.name));
         Box::pin(super::user_type::drop_type(session, own, true)).await?;
     }

@@ -119,6 +119,7 @@ impl SqlEffects {
             open.extend(
                 routine.iter().flat_map(|routine| &routine.sources).map(|source| source.relation),
             );
+            open.extend(routine.iter().flat_map(|routine| routine.definition.support_routines()));
             let stored = catalog.stored_texts(id);
             let body = routine.map(|routine| &routine.definition.body);
             for text in stored.iter().map(|stored| &stored.content.text).chain(body) {

@@ -251,10 +251,10 @@ impl Interpreter<'_> {
     }
 
     /// Adds the values of a statement's variables to an error of STRICT, if the routine asks for that.
-    fn with_parameters<'v>(
+    fn with_parameters(
         &self,
         error: Error,
-        inputs: impl Iterator<Item = (String, &'v RoutineValue)>,
+        inputs: impl Iterator<Item = (String, RoutineValue)>,
     ) -> Error {
         let is_wanted = self.routine.program.prints_strict_parameters;
         if !is_wanted.unwrap_or_else(|| self.session.settings.on("plpgsql.print_strict_params"))
@@ -262,7 +262,7 @@ impl Interpreter<'_> {
         {
             return error;
         }
-        let shown = inputs.map(|(name, value)| match self.write_text(value)? {
+        let shown = inputs.map(|(name, value)| match self.write_text(&value)? {
             Some(text) => Ok(format!("{name} = {}", standard_literal(&text))),
             None => Ok(format!("{name} = NULL")),
         });
