@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    PgType,
     binder::{
         is_volatile,
         tree::{Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind, comparison_of},
     },
+    pg_types::pg_type::PgType,
 };
 
 /// The limit of a barrier. An OFFSET can be added to it.
