@@ -225,8 +225,10 @@ impl Interpreter<'_> {
         self.row_count = match into {
             Some(into) => {
                 let (row, count) = self.first_row(reply, u64::MAX).await?;
-                let inputs =
-                    using.iter().enumerate().map(|(at, value)| (format!("${}", at + 1), value));
+                let inputs = using
+                    .iter()
+                    .enumerate()
+                    .map(|(at, value)| (format!("${}", at + 1), value.clone()));
                 check_count(count, into.is_strict, false)
                     .map_err(|error| self.with_parameters(error, inputs))?;
                 self.assign_row(&into.targets, row).await?;
