@@ -1,7 +1,9 @@
 //! Result of a statement, as returned to the client.
 
-use arrow::datatypes::SchemaRef;
-use datafusion::execution::SendableRecordBatchStream;
+use arrow::{datatypes::SchemaRef, record_batch::RecordBatch};
+use datafusion::{
+    execution::SendableRecordBatchStream, physical_plan::stream::RecordBatchStreamAdapter,
+};
 use futures::{Stream, StreamExt, TryStreamExt};
 use hypertide_runtime::{Error, backends::statement_log::StatementRun};
 use std::task::Poll;
