@@ -9,3 +9,4 @@ SELECT conname, convalidated FROM pg_constraint WHERE connamespace = 'public'::r
 SELECT indexname FROM pg_indexes WHERE tablename IN ('sites', 'levels', 'counts', 'rain') ORDER BY 1;
 SELECT tableowner, has_table_privilege('visitor', 'levels', 'SELECT'), has_function_privilege('visitor', 'peak()', 'EXECUTE') FROM pg_tables WHERE tablename = 'sites';
 SELECT rolname, rolconnlimit, extract(epoch FROM rolvaliduntil), rolconfig, has_database_privilege(oid, current_database(), 'CONNECT'), has_table_privilege(oid, 'rain', 'SELECT') FROM pg_roles WHERE rolname IN ('visitor', 'auditor') ORDER BY 1;
+SELECT total(b) FROM unnest(ARRAY[(1, 2), (3, 4)]::pair[]);

@@ -23,8 +23,6 @@ async fn objects_of_postgres_work_as_before() {
     let url = server.url();
     let command = ["import", &url, "--hypertable", "levels.time", "--dry-run"];
     let remarks = [
-        "aggregate public.total",
-        "type public.pair",
         "view public.words",
         "place: it becomes text",
         "attribute CREATEDB of role visitor",

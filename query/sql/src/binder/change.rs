@@ -13,7 +13,7 @@
 //! let returning = scope.bind_returning(&items)?;
 //! ```
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::{
     ast::{self, AssignmentTarget, Expr, ObjectName, SelectItem, Spanned as _, TableWithJoins},
@@ -29,10 +29,13 @@ use super::{
     schema::TableDefinition,
     scope::{ItemDefinition, Reach, ScopeColumn, ScopeTable, Visible},
     statement::row_rules::check_updatable,
-    tree::{BoundQuery, ColumnId, OutputColumn, Relation, Scalar, ScalarKind, TableScan},
+    tree::{
+        BoundQuery, ColumnId, OutputColumn, ProcedureRef, Relation, Scalar, ScalarKind, TableScan,
+    },
 };
 use crate::{
     Error,
+    functions::io::composite::COMPOSITE_VALUE,
     parser::fold,
     pg_types::{
         catalog::{CastContext, catalog},
@@ -205,6 +208,10 @@ pub(super) fn find_target(table: &TableDefinition, name: &ObjectName) -> Bound<(
         Some(at) if parts.len() == 1 => Ok((at, start)),
         Some(at) => {
             let field = parts.get(1).map(|field| fold(field)).unwrap_or_default();
+            if target_of(table, at).pg_type.is_composite() {
+                let what = format!("this assignment to field \"{field}\" of column \"{column}\"");
+                return Err(Error::unsupported(what).with_hint("Assign a whole row.")).at(start);
+            }
             let pg_type = title(target_of(table, at).pg_type);
             let message = format_args!(
                 "cannot assign to field \"{field}\" of column \"{column}\" because its type {pg_type} is not a composite type"
@@ -310,7 +317,11 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
     ) -> Bound<Vec<(usize, Scalar)>> {
         let table = Arc::clone(&self.table.table);
         let mut values: Vec<(usize, Scalar)> = Vec::with_capacity(assignments.len());
+        let mut changed = BTreeMap::new();
         for ast::Assignment { target, value } in assignments {
+            if self.bind_attribute(target, value, &mut changed)? {
+                continue;
+            }
             let names = match target {
                 AssignmentTarget::ColumnName(name) => std::slice::from_ref(name),
                 AssignmentTarget::Tuple(names) => names,
@@ -327,9 +338,7 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
             };
             for ((at, value), target) in positions.into_iter().zip(bound).zip(targets) {
                 if values.iter().any(|(known, _)| *known == at) {
-                    let column = target.column;
-                    let message = format_args!("multiple assignments to same column \"{column}\"");
-                    return Err(Error::of("42601", message).into());
+                    return Err(assigned_twice(&target.column));
                 }
                 if value.is_some() {
                     check_updatable(&table, at)?;
@@ -343,7 +352,51 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
                 ));
             }
         }
+        for (at, attributes) in changed {
+            let Assignment { column, pg_type } = target_of(&table, at);
+            if values.iter().any(|(known, _)| *known == at) {
+                return Err(assigned_twice(&column));
+            }
+            check_updatable(&table, at)?;
+            let attributes = attributes.into_iter().map(|(_, own)| own.scalar).collect();
+            values.push((
+                at,
+                Scalar {
+                    kind: ScalarKind::Call(ProcedureRef(&COMPOSITE_VALUE), attributes),
+                    pg_type,
+                },
+            ));
+        }
         Ok(values)
+    }
+
+    /// Binds `SET column.attribute = value`, and returns false for other targets. `changed` has the new attributes by column.
+    fn bind_attribute(
+        &mut self,
+        target: &AssignmentTarget,
+        value: &Expr,
+        changed: &mut BTreeMap<usize, Vec<(String, Operand)>>,
+    ) -> Bound<bool> {
+        let AssignmentTarget::ColumnName(name) = target else { return Ok(false) };
+        let [column, attribute] = *name_parts(name)?.as_slice() else { return Ok(false) };
+        let mut columns = self.table.table.columns.iter().zip(&self.table.columns);
+        let found = columns.find(|(own, _)| own.name == fold(column) && own.pg_type.is_composite());
+        let Some((own, &(id, at))) = found else { return Ok(false) };
+        let old = Operand::column(id, own.pg_type, column.span.start);
+        let name = fold(attribute);
+        let target =
+            Assignment { pg_type: self.binder.field(old.clone(), &name)?.pg_type(), column: name };
+        let new = self
+            .bind_assignment(value, &target)?
+            .ok_or_else(|| Error::of("0A000", "cannot set a subfield to DEFAULT"))?;
+        let attributes = changed.entry(at).or_insert(self.binder.all_fields(old)?);
+        attributes
+            .iter_mut()
+            .find(|(own, _)| *own == target.column)
+            .expect("the type has it")
+            .1
+            .scalar = new;
+        Ok(true)
     }
 
     /// Binds RETURNING. The columns of the table stand for the changed row.
@@ -398,4 +451,8 @@ fn add_table(binder: &mut Binder<'_>, definition: &Arc<TableDefinition>, alias: 
     let reach = Reach::Everywhere;
     scope.visible.push(Visible { table, by_name: true, by_column: true, reach });
     scan
+}
+
+fn assigned_twice(column: &str) -> BindError {
+    Error::of("42601", format_args!("multiple assignments to same column \"{column}\"")).into()
 }

@@ -66,7 +66,7 @@ impl Binder<'_> {
         };
         named_type_or(sql_type, &|schema, name| self.schema.user_type(schema, name)).map_err(
             |error| match named_type_or(sql_type, &row_type) {
-                Ok(_) => Error::unsupported("a cast to a composite type"),
+                Ok(_) => Error::unsupported("a cast to a relation's row type"),
                 Err(_) => error,
             },
         )

@@ -50,7 +50,7 @@ impl Binder<'_> {
         let value = self.bind(expr)?;
         let is_null = value.is_unknown() && is_null_constant(&value.scalar);
         if !is_null && value.pg_type() != PgType::RECORD {
-            let error = Error::unsupported("a cast of a text or a parameter to a composite type");
+            let error = Error::unsupported("a cast of a text or a parameter to a row type");
             return Err(error.with_hint("Cast a row constructor: ROW(…)::name.").into());
         }
         let start = value.start;

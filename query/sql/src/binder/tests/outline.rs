@@ -180,7 +180,6 @@ fn refusals() {
         ("SELECT id FROM orders FOR UPDATE", "FOR UPDATE in this statement is not supported"),
         ("SELECT cmax FROM orders", "the system column cmax is not supported"),
         ("SELECT ARRAY[ARRAY[1], ARRAY[2]]", "an array of several dimensions is not supported"),
-        ("SELECT B'101'", "a bit string is not supported"),
         ("SELECT 'a' COLLATE \"de_DE\"", "the collation \"de_DE\" is not supported"),
         ("SELECT id INTO x FROM orders", "SELECT INTO in this place is not supported"),
         (

@@ -6,10 +6,7 @@ use hypertide_proto::{
     predicate::{Term, Test, Value},
     schema::Column,
 };
-use hypertide_sql::{
-    functions::quote_identifier,
-    pg_types::{pg_type::PgType, text_output::TextStyle},
-};
+use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
 
 use super::{
     plan_node::{ChunkReads, PlanNode},
