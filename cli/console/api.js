@@ -2,8 +2,8 @@
 
 const LOGIN_KEY = 'hypertide.login';
 const POLL_TIMEOUT_MS = 20_000;
-/** A comment after the first word of the console's own statements, by which the list of statements tells them apart. */
-export const OWN_MARK = '/* hypertide console */';
+export const OWN_COLUMN = 'hypertide_console';
+export const OWN_SETTING = 'SET search_path = pg_catalog';
 
 /** The token, role and database; null before the login. */
 export const login = JSON.parse(sessionStorage.getItem(LOGIN_KEY));
@@ -66,9 +66,12 @@ export function records({ statements, error }) {
 
 /** Runs statements of the console itself. Their names cannot resolve to functions that users have created. */
 export async function query(statements, signal) {
-  const sql = ['SET search_path = pg_catalog', ...statements].map((text) => text.replace(/\w+/, `$& ${OWN_MARK}`)).join(';\n');
+  const sql = [OWN_SETTING, ...statements].join(';\n');
   return records(await request('query', { sql }, signal)).slice(1);
 }
+
+/** Runs the queries that fill a page. They get a column by which the list of statements tells them from those of users. */
+export const read = (queries, signal) => query(queries.map((sql) => sql.replace('SELECT', `SELECT 0 AS ${OWN_COLUMN},`)), signal);
 
 /**
  * Calls `load(signal)` again and again while the tab is visible, and passes the outcome to `show(value, error)`.

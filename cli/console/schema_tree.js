@@ -1,6 +1,6 @@
 // The tree of the schemas, tables and columns that the role can read.
 
-import { query } from './api.js';
+import { read } from './api.js';
 import { button, empty, errorBox, html, update } from './dom.js';
 import { number } from './format.js';
 
@@ -30,7 +30,7 @@ export class SchemaTree {
     this.loading?.abort();
     const { signal } = this.loading = new AbortController();
     try {
-      const [rows] = await query([COLUMNS], signal);
+      const [rows] = await read([COLUMNS], signal);
       const byPath = Map.groupBy(rows, ({ schema, name }) => (schema === 'public' ? name : `${schema}.${name}`));
       this.tables = [...byPath].map(([path, columns]) => ({ path, schema: columns[0].schema, name: columns[0].name, columns }));
       this.draw();

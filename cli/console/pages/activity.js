@@ -1,6 +1,6 @@
 // Running and slow statements of all access nodes.
 
-import { poll, query, request } from '../api.js';
+import { poll, query, read, request } from '../api.js';
 import { sessionName } from '../attention.js';
 import { badge, button, card, empty, errorBox, html, openDialog, subline, table, update } from '../dom.js';
 import { highlight } from '../editor.js';
@@ -65,7 +65,7 @@ function drawActivity([[sessions], slow], reload) {
 
 export function activityPage(left) {
   const page = html('div.stack', empty('Loading…'));
-  const load = (signal) => Promise.all([query([SESSIONS], signal), request('slow_statements', {}, signal)]);
+  const load = (signal) => Promise.all([read([SESSIONS], signal), request('slow_statements', {}, signal)]);
   const reload = poll(load, (found, error) => update(page, error && errorBox(error), found && drawActivity(found, reload)), PAUSE_MS, left);
   return page;
 }

@@ -1,6 +1,6 @@
 // Jobs with their errors, and continuous aggregates.
 
-import { poll, query } from '../api.js';
+import { poll, query, read } from '../api.js';
 import { badge, bar, button, card, empty, errorBox, html, openDialog, subline, table, update } from '../dom.js';
 import { highlight } from '../editor.js';
 import { count, duration, number, relative, tableName } from '../format.js';
@@ -80,6 +80,6 @@ function drawJobs([jobs, errors, views], reload) {
 export function jobsPage(left) {
   const page = html('div.stack', empty('Loading…'));
   const show = (found, error) => update(page, error && errorBox(error), found && drawJobs(found, reload));
-  const reload = poll((signal) => query(QUERIES, signal), show, PAUSE_MS, left);
+  const reload = poll((signal) => read(QUERIES, signal), show, PAUSE_MS, left);
   return page;
 }

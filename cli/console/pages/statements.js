@@ -1,6 +1,6 @@
 // The costliest statements of all databases, from pg_stat_statements.
 
-import { OWN_MARK, poll, query } from '../api.js';
+import { OWN_COLUMN, OWN_SETTING, poll, query, read } from '../api.js';
 import { bar, button, card, empty, errorBox, html, openDialog, subline, table, tabs, update } from '../dom.js';
 import { highlight } from '../editor.js';
 import { compact, duration } from '../format.js';
@@ -16,7 +16,8 @@ const listing = (order, showsOwn) => `
          max_exec_time AS longest, sum(total_exec_time) OVER () AS all_time,
          (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) AS may_reset
   FROM pg_stat_statements LEFT JOIN pg_roles r ON r.oid = userid LEFT JOIN pg_database d ON d.oid = dbid
-  WHERE queryid IS NOT NULL AND (${showsOwn} OR strpos(query, '${OWN_MARK}') = 0) ORDER BY ${order} DESC LIMIT ${STATEMENTS_SHOWN}`;
+  WHERE queryid IS NOT NULL AND (${showsOwn} OR strpos(query, ' AS ${OWN_COLUMN},') = 0 AND query <> '${OWN_SETTING}')
+  ORDER BY ${order} DESC LIMIT ${STATEMENTS_SHOWN}`;
 
 function confirmReset(reload) {
   const body = openDialog('Reset', html('p', 'This discards the figures of all statements, in all databases and for all roles.'),
@@ -48,7 +49,7 @@ export function statementsPage(left, wanted) {
   const list = html('div.stack', empty('Loading…'));
   const own = html('input', { type: 'checkbox', onchange: () => reload() });
   const show = (found, error) => update(list, error && errorBox(error), found && drawStatements(found, reload));
-  const reload = poll((signal) => query([listing(order, own.checked)], signal), show, PAUSE_MS, left);
+  const reload = poll((signal) => read([listing(order, own.checked)], signal), show, PAUSE_MS, left);
   return html('div.stack',
-    html('div.row.apart', tabs('statements', Object.entries(ORDERS), order), html('label.row.muted', own, 'Include those of these pages')), list);
+    html('div.row.apart', tabs('statements', Object.entries(ORDERS), order), html('label.row.muted', own, 'Include the console’s own')), list);
 }

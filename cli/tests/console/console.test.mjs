@@ -132,7 +132,7 @@ test('the history leads to the slowest statement', async () => {
   await visit(page, 'Statements');
   await click(page, 'Reset…');
   await click(page, 'Reset now');
-  await see(page, 'No statement has run');
+  await row('Costliest statements', 'readings').waitFor({ state: 'detached' });
   await open.sql('SELECT pg_sleep(0.1), max(value) FROM readings', 'SELECT pg_sleep(0.2), max(value) FROM readings');
   await visit(page, 'History');
   await see(page, /^99th percentile:/);
