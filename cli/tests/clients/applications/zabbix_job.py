@@ -41,6 +41,8 @@ def install() -> None:
     for name in scripts:
         script = gzip.decompress((SHARE / f"zabbix-server-pgsql/{name}.sql.gz").read_bytes())
         subprocess.run(["psql", "-q", "-v", "ON_ERROR_STOP=1"], input=script, check=True)
+    # Otherwise the plans of PostgreSQL depend on the moment of its autovacuum.
+    sql("ANALYZE")
 
 
 def configure() -> None:
