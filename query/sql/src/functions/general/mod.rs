@@ -1,14 +1,17 @@
-//! Functions for values of any type, and for booleans, bit strings, ranges, UUIDs and network addresses.
+//! Functions for values of any type, and for booleans, bit strings, ranges, UUIDs, hashes and network addresses.
 
 mod acl_items;
 mod any_value;
 mod bit_strings;
 mod catalog_types;
+mod digests;
 pub(super) mod network;
+mod password_hashes;
 mod ranges;
 mod table_sample;
 #[cfg(test)]
 mod tests;
+mod uuid_ossp;
 mod uuid_v7;
 
 use super::Function;
@@ -20,6 +23,9 @@ pub(super) const FUNCTIONS: &[&[Function]] = &[
     bit_strings::FUNCTIONS,
     catalog_types::FUNCTIONS,
     ranges::FUNCTIONS,
+    digests::FUNCTIONS,
+    password_hashes::FUNCTIONS,
+    uuid_ossp::FUNCTIONS,
     table_sample::FUNCTIONS,
     uuid_v7::FUNCTIONS,
     network::ADDRESS_FUNCTIONS,
