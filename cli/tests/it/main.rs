@@ -3,6 +3,7 @@
 #![allow(clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
 mod adopt;
+mod applications;
 mod archive;
 mod backup;
 mod changes;

@@ -1,12 +1,13 @@
 //! Result of a statement, as returned to the client.
 
+use std::task::Poll;
+
 use arrow::{datatypes::SchemaRef, record_batch::RecordBatch};
 use datafusion::{
     execution::SendableRecordBatchStream, physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{Stream, StreamExt, TryStreamExt};
 use hypertide_runtime::{Error, backends::statement_log::StatementRun};
-use std::task::Poll;
 
 use crate::dml::copy::from::CopyIn;
 
