@@ -179,6 +179,7 @@ impl<'a> StatementShapes<'a> {
             search_path: frame.facts.settings.get("search_path").map(str::to_owned),
             style: frame.text_style(),
             uses_caggs: false,
+            row_security: frame.facts.settings.on(ROW_SECURITY),
         };
         let key = StatementKey {
             text: sql.to_owned(),
