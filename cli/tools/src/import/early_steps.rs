@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use super::{
     progress_tables::ImportProgress,
     source_catalog::SourceCatalog,
-    steps::{Stage, Step, StepRunner},
+    steps::{Step, StepRunner},
 };
 use crate::load::in_words;
 
