@@ -3,7 +3,7 @@ CREATE ROLE staff;
 CREATE ROLE ann IN ROLE staff;
 CREATE ROLE bob;
 CREATE ROLE keeper;
-CREATE ROLE auditor BYPASSRLS;
+CREATE ROLE auditor LOGIN BYPASSRLS;
 CREATE TABLE bills (id int PRIMARY KEY, tenant text, amount int);
 INSERT INTO bills VALUES (1, 'ann', 5), (2, 'ann', 500), (3, 'bob', 700), (4, 'keeper', 1);
 ALTER TABLE bills ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY, OWNER TO keeper;
