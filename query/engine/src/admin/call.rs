@@ -67,6 +67,11 @@ impl TakenCalls {
         }
     }
 
+    /// Returns true if the query reads the rows that gave the arguments once more, and so must not see the effects of the calls.
+    pub(crate) fn joins_back(&self) -> bool {
+        matches!(&self.form, CallForm::PerRow(rows) if rows.needs_distinct_rows)
+    }
+
     /// Returns true if it only calls `set_config`.
     pub(crate) fn only_sets_config(&self) -> bool {
         let is_setting = |call: &BoundCall| call.admin.name == SET_CONFIG.name;

@@ -118,8 +118,14 @@ async fn run_after_calls(
     if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.0.analyze) {
         // A query that cannot be planned must have no effects.
         plan_query(&frame, query, values).await?;
+        let joins_back = calls.iter().any(TakenCalls::joins_back);
+        if joins_back {
+            frame = session.frame().await?;
+        }
         let tables = run_calls(session, calls, values).await?;
-        frame = session.frame().await?;
+        if !joins_back {
+            frame = session.frame().await?;
+        }
         frame.add_computed(tables);
     }
     match explain {
