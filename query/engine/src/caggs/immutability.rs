@@ -5,13 +5,18 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::tree::{Cast, ProcedureRef, Relation, Scalar, ScalarKind},
     functions::{find_function, io::enum_labels::reads_labels},
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::{
+        catalog::catalog, composite::anonymous_composite, pg_type::PgType, range::RangeType,
+    },
 };
 
 /// Checks a GROUP BY with all below it. The select list and HAVING are computed when the view is read, and may vary.
 pub(super) fn check_immutable(bucket: &Scalar, groups: &Relation) -> Result<(), Error> {
     if bucket.any(&mut |part| varying_name(part).is_some()) {
         return Err(variable_bucket());
+    }
+    if groups.any(&mut |part| part.pg_type == anonymous_composite(false)) {
+        return Err(Error::unsupported("a user's aggregate in a continuous aggregate view"));
     }
     let mut found = None;
     if groups.any(
@@ -92,4 +97,5 @@ fn is_temporal(pg_type: PgType) -> bool {
 fn has_zone(pg_type: PgType) -> bool {
     let element = catalog().element_of(pg_type).unwrap_or(pg_type);
     [PgType::TIMESTAMPTZ.oid, PgType::RECORD.oid].contains(&element.oid)
+        || RangeType::of(element).is_some_and(|own| own.0 == PgType::TIMESTAMPTZ)
 }

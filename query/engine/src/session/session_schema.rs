@@ -298,7 +298,9 @@ impl Schema for SessionSchema<'_> {
     fn enum_definition(&self, pg_type: PgType) -> Option<EnumDefinition> {
         self.frame.note_catalog_use(CatalogUse::Definitions);
         self.note_type(pg_type);
-        self.frame.user_types().enum_definition(pg_type)
+        let definition = self.frame.user_types().enum_definition(pg_type)?;
+        definition.attributes.iter().for_each(|own| self.note_type(own.pg_type));
+        Some(definition)
     }
 
     fn enums_in_use(&self) -> Vec<EnumDefinition> {

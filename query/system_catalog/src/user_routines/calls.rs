@@ -21,8 +21,12 @@ impl<'a> UserRoutines<'a> {
 
     /// Returns a VOLATILE routine that a call in a tree may mean.
     pub fn find_volatile(self, tree: &dyn SyntaxTree) -> Option<&'a Routine> {
-        self.called_in(tree)
+        let called = self
+            .called_in(tree)
             .into_iter()
+            .flat_map(|own| own.definition.support_routines().chain([own.id]));
+        called
+            .filter_map(|id| self.image.catalog.routine(id))
             .find(|own| own.definition.attributes.volatility == RoutineVolatility::Volatile)
     }
 }

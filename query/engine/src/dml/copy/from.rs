@@ -141,10 +141,8 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
                     true => default_text(&frame, column).await?,
                     false => None,
                 };
-                let is_label = column
-                    .column_type
-                    .enum_oid()
-                    .is_some_and(|oid| !oid.is_array && !oid.is_composite);
+                let parts = column.column_type.enum_oid();
+                let is_label = parts.is_some_and(|oid| !oid.is_array && !oid.is_composite);
                 let labels = frame.user_types().enum_of(column)?.filter(|_| is_label).map(|own| {
                     let texts = own.labels.iter().map(|label| label.text.clone()).collect();
                     (own, texts)

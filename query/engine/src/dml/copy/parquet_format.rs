@@ -200,7 +200,9 @@ fn convert_values(
             Ok(Arc::new(ListArray::try_new(Arc::clone(item), offsets, items, nulls)?))
         }
         DataType::FixedSizeBinary(_) => parse_uuids(values),
-        DataType::Utf8 if values.data_type() != written => format_values(values, value_type),
+        DataType::Utf8 if values.data_type() != written || value_type.is_composite() => {
+            format_values(values, value_type)
+        }
         // Parquet defines no infinity. DuckDB takes the greatest number and its negative, not the least number.
         DataType::Date32 => {
             let days = cast(values, written)?;

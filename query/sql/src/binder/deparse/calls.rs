@@ -65,6 +65,7 @@ impl TextPrinter<'_> {
             match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => values.push(value),
                 FunctionArg::Unnamed(FunctionArgExpr::Wildcard) => {
+                    let name = self.find_signature(schema.as_deref(), &name, &[])?.name;
                     return Some(Call.with(format!("{name}(*){end}")));
                 }
                 _ => return None,

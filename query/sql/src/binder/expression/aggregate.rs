@@ -11,7 +11,7 @@ use crate::{
         Binder, Origin, is_volatile,
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         query_level::{Clause, SpecialFunction},
-        tree::{AggregateCall, ColumnId, ProcedureRef, Scalar, SortKey},
+        tree::{AggregateCall, ColumnId, ProcedureRef, Scalar, ScalarKind, SortKey},
     },
     pg_types::{
         catalog::{CastContext, ResolvedCall, ResolvedFunction, common_type, resolve_function},
@@ -102,7 +102,15 @@ impl Binder<'_> {
         let mut order = self.bind_sort_keys(syntax.order)?;
         if syntax.is_distinct {
             arguments.iter().try_for_each(|own| self.check_equality(own.pg_type))?;
-            order_by_arguments(&mut order, arguments, arguments, syntax)?;
+            // A key names an argument as it was before its conversion.
+            let forms = arguments.iter().flat_map(|own| {
+                std::iter::successors(Some(own), |value| match &value.kind {
+                    ScalarKind::Cast(inner, _) => Some(&**inner),
+                    _ => None,
+                })
+            });
+            let forms: Vec<Scalar> = forms.cloned().collect();
+            order_by_arguments(&mut order, &forms, &forms, syntax)?;
             order.extend(arguments.iter().map(|own| SortKey {
                 expression: self.copy_scalar(own),
                 descending: false,
@@ -289,7 +297,7 @@ fn order_by_arguments(
             return Err(BindError::new(syntax.expr.span().start, Error::of("42P10", message)));
         };
         // Labels do not have the order of their enum.
-        if !matches!(&argument.kind, crate::binder::tree::ScalarKind::Call(procedure, _) if procedure.name == "enum_out")
+        if !matches!(&argument.kind, ScalarKind::Call(procedure, _) if procedure.name == "enum_out")
         {
             key.expression = argument.clone();
         }

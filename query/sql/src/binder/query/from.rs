@@ -382,8 +382,9 @@ impl Binder<'_> {
         }
         let level = self.levels.len() - 1;
         for column in &columns {
-            let ColumnFacts { fields, source, domain, lineage, bucket_alignment, .. } =
-                std::mem::take(self.facts_mut(column.id));
+            let ColumnFacts {
+                fields, source, domain, lineage, bucket_alignment, composite, ..
+            } = std::mem::take(self.facts_mut(column.id));
             *self.facts_mut(column.id) = ColumnFacts {
                 level,
                 fields,
@@ -391,6 +392,7 @@ impl Binder<'_> {
                 domain,
                 lineage,
                 bucket_alignment,
+                composite,
                 ..ColumnFacts::default()
             };
         }
