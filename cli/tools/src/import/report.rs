@@ -13,7 +13,7 @@ use super::{
 };
 
 /// The starts of the labels that are counted.
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 14] = [
     "schema",
     "type",
     "table",
@@ -23,6 +23,7 @@ const KINDS: [&str; 13] = [
     "view",
     "materialized view",
     "function",
+    "aggregate",
     "procedure",
     "trigger",
     "job",

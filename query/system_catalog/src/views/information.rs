@@ -389,6 +389,7 @@ fn sizes(column: PgType) -> [Option<i64>; 4] {
         PgType::VARCHAR | PgType::BPCHAR => {
             [modifier.map(|modifier| modifier - i64::from(MODIFIER_HEADER)), None, None, None]
         }
+        PgType::BIT | PgType::VARBIT => [modifier, None, None, None],
         PgType::DATE => [None, None, None, Some(0)],
         PgType::INTERVAL => {
             [None, None, None, Some((column.modifier & INTERVAL_FULL_PRECISION).min(6).into())]

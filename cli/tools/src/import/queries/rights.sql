@@ -45,7 +45,7 @@
     SELECT 'details', 'owner of ' || o.label, o.label, format('ALTER %s OWNER TO %s', altered, r.name)
     FROM objects o JOIN roles r ON r.oid = owner WHERE altered IS NOT NULL
     UNION
-    SELECT 'details', 'restriction of ' || label, label, format('REVOKE EXECUTE ON %s FROM PUBLIC', label)
+    SELECT 'details', 'restriction of ' || label, label, format('REVOKE EXECUTE ON ROUTINE %s FROM PUBLIC', oid::regprocedure)
     FROM routines WHERE proacl IS NOT NULL AND NOT EXISTS (SELECT FROM aclexplode(proacl) WHERE grantee = 0)
     UNION
     SELECT 'details', format('privileges of %s on %s', g.name, label), label,

@@ -13,7 +13,7 @@
     UNION ALL
     SELECT label, label, label, typowner, NULL FROM types
     UNION ALL
-    SELECT label, label, label, proowner, proacl FROM routines
+    SELECT label, label, 'routine ' || oid::regprocedure, proowner, proacl FROM routines
 ), default_grants AS (
     SELECT defaclrole, defaclobjtype, nspname, a.*
     FROM pg_default_acl LEFT JOIN schemas n ON n.oid = defaclnamespace, aclexplode(defaclacl) a
