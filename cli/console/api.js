@@ -70,7 +70,7 @@ export async function query(statements, signal) {
   return records(await request('query', { sql }, signal)).slice(1);
 }
 
-/** Runs the queries that fill a page. They get a column by which the list of statements tells them from those of users. */
+/** Runs the queries that fill a page. They get a first column by which the list of statements tells them from those of users. */
 export const read = (queries, signal) => query(queries.map((sql) => sql.replace('SELECT', `SELECT 0 AS ${OWN_COLUMN},`)), signal);
 
 /**

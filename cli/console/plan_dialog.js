@@ -12,7 +12,9 @@ async function loadPlan(sql, { role, database }) {
   try {
     return planText(records(await request('plan', { sql, role, database })).flat().map(Object.values));
   } catch (error) {
-    return error.state === '42P02' ? empty('The values of parameters are not kept. Write them in the places of $1, $2, …') : errorBox(error);
+    // A parameter in the place of a constant, as in INTERVAL $1, can cause any error.
+    const hasParameters = /\$\d/.test(sql.replace(/'[^']*'|"[^"]*"/g, ''));
+    return hasParameters && error.state !== '42501' ? empty('Values are not kept. Write them in the places of $1, $2, …') : errorBox(error);
   }
 }
 

@@ -23,7 +23,7 @@ function describeState(row, sessions) {
   const blockers = blockersOf(row);
   return [
     row.waits === 't' ? badge('waits for a lock', 'warn') : badge(row.state, row.state === 'active' ? 'info' : 'warn'),
-    blockers.slice(0, BLOCKERS_MAX).map((pid) => subline(`behind ${name(pid)}`)),
+    blockers.slice(0, BLOCKERS_MAX).map((pid) => html('div.subline.wrapped', `behind ${name(pid)}`)),
     blockers.length > BLOCKERS_MAX && subline(`and ${blockers.length - BLOCKERS_MAX} more`),
     blocked > 0 && subline(`blocks ${count(blocked, 'session')}`),
   ];

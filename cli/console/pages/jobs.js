@@ -16,7 +16,8 @@ const QUERIES = [
   `SELECT job_id AS id, sqlerrcode, err_message, ${fromNow('finish_time')} AS ended
    FROM timescaledb_information.job_errors ORDER BY finish_time DESC LIMIT 20`,
   `SELECT view_schema AS schema, view_name AS name, hypertable_name, materialized_only, view_definition, source_chunks, unfolded_chunks
-   FROM timescaledb_information.continuous_aggregates JOIN hypertide.caggs USING (view_schema, view_name) ORDER BY 1, 2`,
+   FROM timescaledb_information.continuous_aggregates JOIN hypertide.caggs USING (view_schema, view_name)
+   ORDER BY view_schema, view_name`,
 ];
 
 function jobBadge(job) {
@@ -60,7 +61,7 @@ function drawJobs([jobs, errors, views], reload) {
       ['Next run', (job) => (job.next ? relative(Math.max(0, job.next)) : '–')],
       ['Runs', (job) => [number(job.total_runs), job.total_failures > 0 && subline(`${number(job.total_failures)} failed`)], 'number'],
       ['', (job) => jobButtons(job, reload), 'actions'],
-    ], jobs, ['No jobs yet. Functions such as ', html('code', 'add_retention_policy'), ' and ', html('code', 'add_job'), ' create them.'])),
+    ], jobs, ['This database has no jobs. Functions such as ', html('code', 'add_retention_policy'), ' and ', html('code', 'add_job'), ' create them.'])),
     card('Continuous aggregates', null, table([
       ['View', (view) => html('strong', tableName(view))],
       ['Source', (view) => view.hypertable_name],

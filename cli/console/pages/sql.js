@@ -23,7 +23,7 @@ const output = html('div.stack');
 const workspace = html('div.stack', { onkeydown: press },
   html('section.card', editor.element, html('footer',
     html('div.row', runButton, cancelButton, state),
-    html('span', html('kbd', 'Tab'), ' completes · ', html('kbd', 'Ctrl'), ' + ', html('kbd', 'Enter'), ' runs the selection, or else all statements'))),
+    html('span', html('kbd', 'Tab'), ' completes · ', html('kbd', 'Ctrl'), ' + ', html('kbd', 'Enter'), ' runs the selection, or all'))),
   output);
 const page = html('div.workbench', workspace, tree.element, completion.element);
 let isInTransaction = false;

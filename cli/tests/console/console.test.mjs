@@ -140,6 +140,9 @@ test('the history leads to the slowest statement', async () => {
   await see(page.getByRole('region', { name: 'Memory' }), /^d2:\d/);
   await page.getByRole('link', { name: 'Find the slow statements' }).click();
   await see(row('Costliest statements', 'pg_sleep($1)').locator('td').nth(2), /^2$/);
+  await click(row('Costliest statements', 'pg_sleep'), 'Plan');
+  await see(page, 'Values are not kept');
+  await page.keyboard.press('Escape');
 });
 
 test('a wait names its table and the holder of the lock', async () => {
