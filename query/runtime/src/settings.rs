@@ -32,6 +32,8 @@ pub use self::{
 };
 use crate::{Error, SqlState};
 
+/// Setting of a database that keeps the scheduler from starting its jobs.
+pub const JOBS_STOPPED: &str = "timescaledb.shutdown_bgw_scheduler";
 /// Setting that chooses the triggers that fire.
 pub const REPLICATION_ROLE: &str = "session_replication_role";
 /// Settings that choose the statements for the log, by kind and by time.

@@ -2,7 +2,7 @@
 
 use hypertide_runtime::{
     Error, TransactionStatus,
-    settings::{is_of_transaction, is_without_effect},
+    settings::{JOBS_STOPPED, is_of_transaction, is_without_effect},
 };
 use hypertide_sql::{parser::set::SettingScope, pg_types::time_zone::parse_offset};
 
@@ -30,6 +30,9 @@ pub fn set_one(
             changed.set(name, value, scope)?;
             warn_of_posix_sign(session, name, value);
             warn_of_locale(session, name, value);
+            if name.eq_ignore_ascii_case(JOBS_STOPPED) {
+                session.notice("NOTICE", "00000", format_args!("no jobs start in a database that has \"{name}\" on; the value of a session has no effect"));
+            }
             if is_without_effect(name) {
                 session.notice(
                     "NOTICE",

@@ -123,6 +123,7 @@ const SETTINGS: &[Known] = &[
         Kind::Enum(&["auto", "local", "distributed"]),
     ),
     Known("timescaledb.hypertable_replication_factor_default", "2", Kind::Int(1, 32_767)),
+    Known(super::JOBS_STOPPED, "off", Kind::Bool),
     Known("track_activities", "on", Kind::Fixed),
     Known("track_counts", "on", Kind::Fixed),
     Known("track_io_timing", "off", Kind::Fixed),

@@ -20,6 +20,7 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("timescaledb.default_chunk_time_interval", "Chunk interval of a new hypertable that names none."),
         ("timescaledb.hypertable_distributed_default", "Decides whether create_hypertable distributes a table."),
         ("timescaledb.hypertable_replication_factor_default", "Replication factor of a new hypertable that names none. Unless it is set, the default of the cluster applies."),
+        (super::JOBS_STOPPED, "As a setting of a database, keeps the scheduler from starting its jobs."),
     ]),
     ("Formats", &[
         ("bytea_output", "Text form of bytea values."),

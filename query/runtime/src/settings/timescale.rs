@@ -148,7 +148,6 @@ pub(super) const WITHOUT_EFFECT: &[Known] = &[
         Kind::Enum(&["auto", "copy", "cursor", "prepared"]),
     ),
     Known("timescaledb.restoring", "off", Kind::Bool),
-    Known("timescaledb.shutdown_bgw_scheduler", "off", Kind::Bool),
     Known("timescaledb.skip_cagg_invalidation", "off", Kind::Bool),
     Known("timescaledb.skip_scan_run_cost_multiplier", "1", Kind::Text),
     Known("timescaledb.ssl_dir", "", Kind::Text),

@@ -2,7 +2,8 @@
 
 use hypertide_meta::catalog::{Catalog, Command, DatabaseChange, DatabaseOption, Job};
 use hypertide_proto::version::ClusterVersion;
-use hypertide_runtime::{Error, access::Right};
+use hypertide_runtime::{Error, access::Right, settings::JOBS_STOPPED};
+use hypertide_sql::pg_types::boolean::parse_bool;
 use hypertide_system_catalog::typed_row::cell_types::Bool;
 
 use crate::{
@@ -12,8 +13,6 @@ use crate::{
     },
     session::Frame,
 };
-
-const STOPPED: &str = "timescaledb.shutdown_bgw_scheduler";
 
 pub(crate) const STOP_BACKGROUND_WORKERS: AdminFunction = AdminFunction {
     name: "stop_background_workers",
@@ -39,7 +38,9 @@ pub(crate) const RESTART_BACKGROUND_WORKERS: AdminFunction =
 /// Returns true if the scheduler must not start a job.
 pub(super) fn is_stopped(catalog: &Catalog, job: &Job) -> bool {
     let database = catalog.database(catalog.scope_of_job(job).database);
-    database.and_then(|own| own.settings.get(STOPPED)).is_some_and(|value| value == "on")
+    database
+        .and_then(|own| own.settings.get(JOBS_STOPPED))
+        .is_some_and(|value| parse_bool(value) == Some(true))
 }
 
 async fn set_stopped(
@@ -56,7 +57,7 @@ async fn set_stopped(
             format_args!("stop_background_workers needs cluster version {needed}"),
         ));
     }
-    let setting = DatabaseOption::Setting(STOPPED.to_owned(), stops.then(|| "on".to_owned()));
+    let setting = DatabaseOption::Setting(JOBS_STOPPED.to_owned(), stops.then(|| "on".to_owned()));
     let change = DatabaseChange::Alter(catalog.database_id(), vec![setting]);
     session.propose(Command::ChangeDatabase(Box::new(change))).await.map(|_| true)
 }
