@@ -308,7 +308,9 @@ fn order_by_arguments(
 /// Returns the order of an aggregate with DISTINCT that gets the labels of an enum, which would sort as texts; else none.
 fn order_of_enums(written: Vec<Scalar>, arguments: &[Scalar]) -> Vec<SortKey> {
     let is_enum = |value: &Scalar| value.pg_type.enum_id().is_some();
-    if !written.iter().zip(arguments).any(|(own, passed)| is_enum(own) && !is_enum(passed)) {
+    if !written.iter().zip(arguments).any(|(own, passed)| {
+        is_enum(own) && (!is_enum(passed) || (own.pg_type.holds_composites() && own != passed))
+    }) {
         return Vec::new();
     }
     let keys = written.into_iter().zip(arguments);

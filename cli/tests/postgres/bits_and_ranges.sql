@@ -1,0 +1,54 @@
+-- Bit strings.
+SELECT ('x' || md5('a'))::bit(64)::bigint, ('x' || md5('b'))::bit(32)::int, B'101', X'aF', B'', bit '101', '101'::bit;
+SELECT 44::bit(10), (-44)::bit(40), 5::bigint::bit(2), 3::bit, B'11'::bit(4), B'1101'::varbit(2), B'101'::text, '{1,01}'::varbit[]::bit(2)[];
+SELECT B'1100' & B'1010', B'1100' | '1010', B'1100' # B'1010', ~B'10', B'1011' << 1, B'1011' >> 9, B'1011' << -2, B'1' || B'01';
+SELECT length(x), bit_length(x), octet_length(x), bit_count(x), position(B'01' IN x), substring(x FROM 2 FOR 3), substring(x FROM 8),
+  overlay(x PLACING B'00' FROM 1), get_bit(x, 2), set_bit(x, 2, 1), bit_send(x), to_json(x) FROM (SELECT B'110100101' AS x) s;
+SELECT B'12';
+SELECT B'1' & B'10';
+SELECT X'100000000'::int;
+SELECT get_bit(B'1', 1);
+SELECT set_bit(B'1', 0, 2);
+CREATE TABLE b (f bit(3) DEFAULT B'001', v varbit(4) UNIQUE, a bit(2)[]);
+INSERT INTO b VALUES ('101', '1', '{01}'), (B'110', B'10', NULL), (DEFAULT, X'1', '{}'), (NULL, '', NULL);
+INSERT INTO b VALUES ('10');
+INSERT INTO b VALUES (B'1010');
+INSERT INTO b VALUES (101);
+INSERT INTO b (v) VALUES ('10101');
+INSERT INTO b (v) VALUES ('10');
+SELECT *, f > v, f & B'100' = B'100', v IN (B'1', B'0') FROM b ORDER BY v;
+SELECT bit_and(f), bit_or(f), bit_xor(f), bit_or(f) FILTER (WHERE false) FROM b;
+SELECT data_type::text, character_maximum_length FROM information_schema.columns WHERE table_name = 'b';
+-- Ranges.
+SET timezone = 'Europe/Berlin';
+SELECT '(1,5]'::int4range, ' EMPTY '::int8range, '(1,2)'::int4range, '[,]'::numrange, '["1.50", 2]'::numrange, '[2024-01-01,infinity]'::daterange;
+SELECT int8range(1, NULL, '(]'), numrange(1, 1, '[]'), tsrange('2024-01-01', '2024-01-02'), tstzrange('-infinity', '2024-06-01 12:00Z'), daterange('0044-03-15 BC', NULL);
+SELECT '[2,1]'::int4range;
+SELECT '[1,2'::int4range;
+SELECT '[1,2,3]'::int4range;
+SELECT '[a,)'::daterange;
+SELECT int4range(1, 2147483647, '[]');
+SELECT int4range(1, 2, 'x');
+SELECT int4range(1, 2, NULL);
+SELECT int4range(1, 2) + int4range(3, 4);
+SELECT int4range(1, 9) - int4range(3, 4);
+CREATE TABLE n (r numrange UNIQUE);
+INSERT INTO n VALUES ('empty'), ('(,)'), ('(,2]'), ('[2,10)'), ('(2,10]'), ('[-1.5,2)'), ('[10,)'), ('[2,2]'), (NULL);
+INSERT INTO n VALUES ('[2.0,10.00)');
+SELECT r, lower(r), upper(r), isempty(r), lower_inc(r), upper_inc(r), lower_inf(r), upper_inf(r), r @> 2.0, 10.0 <@ r FROM n ORDER BY r;
+SELECT a, b, concat(a = b, a < b, a @> b, a <@ b, a && b, a << b, a >> b, a &< b, a &> b, a -|- b), a * b, range_merge(a, b),
+  CASE WHEN a && b OR a -|- b THEN a + b END, CASE WHEN a &< b OR a &> b THEN a - b END FROM n x (a), n y (b);
+SELECT r FROM n WHERE r = '[2.00,10)' OR r > ALL ('{"[9,)"}');
+DELETE FROM n WHERE r < '[2,3)' RETURNING r;
+CREATE TABLE booking (at timestamptz NOT NULL, during tstzrange DEFAULT '[2024-01-01,)' CHECK (NOT isempty(during)), seats int4range[]);
+SELECT create_hypertable('booking', 'at');
+CREATE INDEX ON booking USING gist (during);
+INSERT INTO booking VALUES ('2024-01-01', '[2024-01-01,2024-07-01)', '{"[1,3]",empty}'), ('2024-09-01', '[2023-12-31 23:00Z,2024-07-01)', NULL);
+INSERT INTO booking VALUES ('2024-01-01', 'empty');
+SET timezone = 'Asia/Tokyo';
+INSERT INTO booking VALUES ('2024-03-01');
+SELECT *, during @> at, upper(during) - lower(during), during::text, to_json(booking), seats @> ARRAY[int4range(1, 4)] FROM booking;
+SELECT during, count(*), range_intersect_agg(during) FROM booking WHERE during && '[2024-02-01,2024-03-01)' GROUP BY 1 ORDER BY 1 DESC;
+SELECT at FROM booking WHERE at <@ tstzrange('2024-02-01', NULL);
+CREATE FUNCTION start_of(r anyrange) RETURNS anyelement LANGUAGE plpgsql AS 'BEGIN RETURN lower(r); END';
+SELECT start_of(during), start_of(daterange('2024-01-01', NULL, '()')), start_of(seats[1]) FROM booking;
