@@ -88,6 +88,7 @@ fn column_types(cluster: &Cluster) -> (Support, UsableTypes) {
         let polymorphic = match entry.name {
             "any" | "anyelement" | "anynonarray" | "anycompatible" => Some("int4"),
             "anyarray" | "anycompatiblearray" => Some("_int4"),
+            "anyrange" => Some("int4range"),
             "record" | "void" | "regclass" | "regtype" | "jsonpath" => Some(entry.name),
             _ => None,
         };

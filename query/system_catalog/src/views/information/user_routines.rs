@@ -61,14 +61,18 @@ pub(super) fn routine_rows(context: &SystemTableContext<'_>) -> Vec<RoutineRow> 
         let Routine { header, definition, .. } = routine;
         let attributes = &definition.attributes;
         let result = type_names(context.snapshot.defining(), definition.result);
-        let of_function = |text: String| (definition.kind == RoutineKind::Function).then_some(text);
+        let of_function =
+            |text: String| (definition.kind != RoutineKind::Procedure).then_some(text);
         let source = if definition.has_standard_body { "" } else { &definition.body };
         RoutineRow {
             specific_schema: header.schema.clone(),
             specific_name: specific_name(routine),
             routine_schema: header.schema.clone(),
             routine_name: header.name.clone(),
-            routine_type: Some(definition.kind.noun().to_ascii_uppercase()),
+            routine_type: definition
+                .aggregate
+                .is_none()
+                .then(|| definition.kind.noun().to_ascii_uppercase()),
             data_type: of_function(result.data_type),
             type_udt_schema: of_function(result.udt_schema),
             type_udt_name: of_function(result.udt_name),
