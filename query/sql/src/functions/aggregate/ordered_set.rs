@@ -128,6 +128,7 @@ impl CallPlanner<'_> {
     fn json_agg(&mut self, convert: &str, join: &str) -> Result<Expr, Error> {
         let value = self.value()?;
         let structured = value.pg_type.oid == PgType::RECORD.oid
+            || value.pg_type.is_composite()
             || catalog().element_of(value.pg_type).is_some();
         let key = self.collection_key()?;
         let expr = self.kernels.call(convert, vec![value], DataType::Utf8)?;
