@@ -170,9 +170,8 @@ fn main() -> ExitCode {
     let cli = cli.unwrap_or_else(|error| error.format(&mut command).exit());
     // Directories hold users' data, so only their owner may read them. Set before any thread starts.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    logging::install(cli.verb.log_name());
     hypertide_storage::quiet_contained_panics();
-    match execute(cli.verb) {
+    match logging::install(cli.verb.log_name()).and_then(|()| execute(cli.verb)) {
         Ok(()) => ExitCode::SUCCESS,
         // The reader closed the pipe, as in `hypertide sql -c ... | head`.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

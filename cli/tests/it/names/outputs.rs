@@ -145,6 +145,7 @@ fn add_variables(cluster: &Cluster, names: &mut NameSet) {
     let login = format!("sql -c VALUES(1) --flight {flight} --certs {}", certs.path().display());
     let effects = [
         ("HYPERTIDE_LOG", "trace", "node ls", " TRACE "),
+        ("HYPERTIDE_LOG_FORMAT", "xml", "node ls", "text or json"),
         ("RUST_LOG", "trace", "node ls", " TRACE "),
         ("PGPASSWORD", "wrong", login.as_str(), "authentication failed"),
     ];
