@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The statements to which a policy applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum PolicyCommand {
     /// All of them.
     All,
@@ -19,6 +20,7 @@ pub enum PolicyCommand {
 
 /// An action of ALTER TABLE that decides who obeys the policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum SecuritySwitch {
     /// ENABLE or DISABLE.
     Enable(bool),
@@ -28,6 +30,7 @@ pub enum SecuritySwitch {
 
 /// An option of a view that is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ViewOption {
     /// The functions of a reader get no row that the view hides.
     Barrier,

@@ -156,12 +156,10 @@ async fn a_tenant_sees_only_its_rows_of_a_hypertable() {
     assert_eq!(tenant.copy_out("COPY m TO STDOUT").await.unwrap().count().await, 101);
     let flight = cluster.run(&[
         "sql",
-        "--user",
-        "app",
         "--format",
         "csv",
         "-c",
-        "SET app.tenant = 1; SELECT count(*) FROM m",
+        "SET ROLE app; SET app.tenant = 1; SELECT count(*) FROM m",
     ]);
     assert!(text(&flight.stdout).ends_with("101\n"), "{flight:?}");
     execute(&tenant, "DELETE FROM m").await;
@@ -176,7 +174,8 @@ async fn the_log_has_definitions_errors_and_slow_statements_without_passwords() 
         ("CREATE DATABASE d", ""),
         ("DO $$BEGIN EXECUTE 'CREATE ROLE r PASS' || 'WORD ''sesame'' '; END$$", ""),
         ("ALTER ROLE r PASSWORD sesame", "42601"),
-        ("ALTER ROLLE r 'sesame'", "0A000"),
+        ("ALTER ROLE r IDENTIFIED BY \"sesame\"", "42601"),
+        ("ALTER ROLLE r 'sesame'", "42601"),
         ("SELECT 'sesame'::int", "22P02"),
         ("TABLE missing", "42P01"),
         ("SET log_min_duration_statement = 0; SELECT length('sesame') + 1", "7"),

@@ -36,7 +36,7 @@ pub(super) async fn define_query(
     sql: &str,
 ) -> Result<ViewQuery, Error> {
     let CreateView { columns, query, query_bytes, .. } = create;
-    let frame = &frame.without_forced_policies();
+    let frame = &frame.for_definition();
     let image = &frame.snapshot.image;
     let (mut bound, relation_starts) =
         plan_query::bind_defining_query(frame, query, Vec::new()).await?;

@@ -84,6 +84,8 @@ pub(crate) struct Frame {
     pub(crate) is_batch: bool,
     /// True if a constraint runs the statement, so that its rows need not pass policies.
     pub(super) is_for_constraint: bool,
+    /// True if queries are only bound, and read no rows.
+    pub(super) is_for_definition: bool,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -153,6 +155,8 @@ impl Frame {
         if !settings.on(IN_MEMORY_JOINS) {
             ctx = ctx.with_spilling_joins();
         }
+        let transitions =
+            session.routines.scope.iter().flat_map(|scope| scope.transition_tables.clone());
         Ok(Self {
             rights: session.rights(&snapshot.image)?,
             snapshot,
@@ -162,6 +166,7 @@ impl Frame {
             keeps_sort_keys: false,
             has_stored_names: false,
             is_for_constraint: false,
+            is_for_definition: false,
             literal_order: settings.date_order(),
             path: session.search_path(),
             engine: Arc::clone(engine),
@@ -173,14 +178,7 @@ impl Frame {
             slots: None,
             functions: Vec::new(),
             catalog_use: Arc::default(),
-            computed: Arc::new(Mutex::new(
-                session
-                    .routines
-                    .scope
-                    .iter()
-                    .flat_map(|scope| scope.transition_tables.clone())
-                    .collect(),
-            )),
+            computed: Arc::new(Mutex::new(transitions.collect())),
         })
     }
 

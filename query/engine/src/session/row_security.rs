@@ -50,6 +50,13 @@ impl Frame {
         frame
     }
 
+    /// Returns the context for a query that is stored, not run.
+    pub(crate) fn for_definition(&self) -> Self {
+        let mut frame = self.without_forced_policies();
+        frame.is_for_definition = true;
+        frame
+    }
+
     /// Returns the existing rows that the policies of all these commands allow to a role; `None` if it obeys none.
     pub(super) fn visible_rows(
         &self,
@@ -179,7 +186,7 @@ impl Frame {
         age: RowAge,
     ) -> Result<Vec<Requirement<'a>>, Error> {
         let Some(security) = rights.row_security(table) else { return Ok(Vec::new()) };
-        if !self.facts.settings.on(ROW_SECURITY) {
+        if !self.facts.settings.on(ROW_SECURITY) && !self.is_for_definition {
             return Err(affected_by_policies(table));
         }
         let catalog = &self.snapshot.defining().catalog;

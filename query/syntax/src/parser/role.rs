@@ -449,7 +449,17 @@ pub fn is_cut_off(sql: &str) -> bool {
 
 /// Returns the start of a statement on a role whose first quoted text can only be a password, as after IDENTIFIED BY.
 fn before_stray_text(sql: &str) -> Option<&str> {
-    let before = sql.split_once(['\'', '$'])?.0.trim_end();
+    let follows_by = |at: usize| {
+        sql.split_at(at)
+            .0
+            .split_whitespace()
+            .next_back()
+            .is_some_and(|word| word.eq_ignore_ascii_case("by"))
+    };
+    let (start, _) = sql.match_indices(['\'', '$', '"']).find(|(at, quote)| {
+        *quote != "\"" || (sql.split_at(*at).0.ends_with(' ') && follows_by(*at))
+    })?;
+    let before = sql.split_at(start).0.trim_end();
     let statement = before.rsplit(';').next()?;
     let takes_text =
         |word: &str| ["set", "until"].iter().any(|known| word.eq_ignore_ascii_case(known));

@@ -123,6 +123,13 @@ pub(super) fn of_object(relations: &SessionCatalog, values: &[ScalarValue]) -> O
         ("pg_proc", own.comment.as_deref()?)
     } else if let Some((_, own)) = triggers::find(relations, object) {
         ("pg_trigger", own.comment.as_deref()?)
+    } else if let Some(own) = relations
+        .catalog
+        .tables()
+        .flat_map(|table| table.policies())
+        .find(|own| policy_oid(*own) == object)
+    {
+        ("pg_policy", own.policy.comment.as_deref()?)
     } else if let Some(relation) = oid::relation(relations, object) {
         ("pg_class", relations.catalog.comment(relation.id())?)
     } else if let Some(own) =

@@ -40,7 +40,8 @@ pub(super) async fn create(
 ) -> Result<Option<u64>, Error> {
     refuse_write_id(session, "CREATE MATERIALIZED VIEW")?;
     let query = define_query(frame, &create.view, sql).await?;
-    let (mut bound, _) = bind_defining_query(frame, &create.view.query, Vec::new()).await?;
+    let (mut bound, _) =
+        bind_defining_query(&frame.for_definition(), &create.view.query, Vec::new()).await?;
     let stored = view_query::parse_query(&query.text)?;
     match_catalog_columns(&stored, &create.view.columns, &mut bound.output);
     let columns = columns_of(frame, &bound, &create.view.columns)?;

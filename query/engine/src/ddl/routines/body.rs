@@ -99,7 +99,7 @@ pub(super) async fn define_body(
         && (definition.has_standard_body || session.settings.on("check_function_bodies"))
     {
         if definition.has_standard_body {
-            let statements = bind_statements(frame, routine).await?;
+            let statements = bind_statements(&frame.for_definition(), routine).await?;
             Arc::make_mut(&mut routine.definition).body =
                 join_statements(&definition, &statements)?;
         }

@@ -134,7 +134,12 @@ impl TextPrinter<'_> {
     fn spell(&self, meaning: &NameMeaning) -> String {
         match (meaning, self.spelling) {
             (NameMeaning::Column(..), ColumnSpelling::DomainValue) => "VALUE".to_owned(),
-            (NameMeaning::Column(_, name), ColumnSpelling::Unqualified) => name.clone(),
+            // In a subquery, a name alone could mean another column.
+            (NameMeaning::Column(_, name), ColumnSpelling::Unqualified)
+                if self.tables.is_empty() =>
+            {
+                name.clone()
+            }
             (NameMeaning::Parameter(_, name), _) if self.tables.is_empty() => name.clone(),
             (NameMeaning::Column(owner, name) | NameMeaning::Parameter(owner, name), _) => {
                 format!("{owner}.{name}")

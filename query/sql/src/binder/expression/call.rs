@@ -200,7 +200,7 @@ impl Binder<'_> {
             ProcedureKind::Function => {
                 check_plain(syntax)?;
                 let value = self.finish_call(&call, operands, syntax.start)?;
-                Ok(self.with_role_oids(value))
+                Ok(self.with_session_values(value))
             }
             ProcedureKind::Aggregate if syntax.over.is_none() => {
                 let (value, level) = self.bind_aggregate(syntax, &call, operands, keys)?;
@@ -213,8 +213,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Lets the session look up the roles in the argument of `aclexplode`.
-    fn with_role_oids(&self, mut value: CallValue) -> CallValue {
+    /// Lets the session look up the roles in the argument of `aclexplode`, and supply its channels.
+    fn with_session_values(&self, mut value: CallValue) -> CallValue {
         if let CallValue::Set(SetValue { procedure, call, .. }) = &mut value
             && procedure.name == "aclexplode"
             && let ScalarKind::Call(_, arguments) = &mut call.kind
@@ -228,8 +228,14 @@ impl Binder<'_> {
             && procedure.name == "pg_listening_channels"
             && let Some(function) =
                 self.schema.function(crate::binder::schema::LISTENING_CHANNELS, &[])
+            && let Ok(ResolvedFunction::Call(unnest)) =
+                resolve_function("unnest", &[PgType::TEXT_ARRAY], &[], false)
         {
-            call.kind = ScalarKind::External(function.udf, Vec::new());
+            let channels = Scalar {
+                kind: ScalarKind::External(function.udf, Vec::new()),
+                pg_type: PgType::TEXT_ARRAY,
+            };
+            call.kind = ScalarKind::Call(ProcedureRef(unnest.procedure), vec![channels]);
         }
         value
     }

@@ -6,18 +6,21 @@
 
 use std::collections::BTreeSet;
 
+use datafusion::common::ScalarValue;
+
 use crate::{
-    binder::{
-        is_volatile,
-        tree::{Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind, comparison_of},
+    binder::tree::{
+        Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind, comparison_of,
     },
     pg_types::pg_type::PgType,
 };
 
 /// The limit of a barrier. An OFFSET can be added to it.
 const BARRIER_ROWS: i64 = 1 << 62;
-/// Functions whose errors do not show the value of their second argument.
-const BUCKET_FUNCTIONS: [&str; 3] = ["time_bucket", "date_trunc", "date_bin"];
+/// Functions that add an interval to a time, or subtract it.
+const TIME_SHIFTS: [&str; 2] = ["timestamptz_pl_interval", "timestamptz_mi_interval"];
+/// Most months and days by which the present moves without an overflow.
+const SHIFT_UNITS_MAX: u32 = 10_000;
 
 /// Puts a barrier above a relation.
 pub(in crate::binder) fn with_barrier(input: Relation) -> Relation {
@@ -76,6 +79,13 @@ impl QueryRegion {
             return;
         }
         self.may_leak |= matches!(relation, Relation::Shared { .. });
+        // Sums overflow, and limits can be negative. Columns from outside may be those of hidden rows.
+        self.may_leak |= may_move
+            && matches!(
+                relation,
+                Relation::Aggregate { .. } | Relation::Window { .. } | Relation::Limit(_)
+            )
+            && !relation.outer_columns().is_empty();
         let mut may_move =
             may_move || matches!(relation, Relation::Filter { .. } | Relation::Join(_));
         relation.each_scalar(&mut |scalar| {
@@ -141,15 +151,19 @@ fn copy_leakproof(conditions: &[Scalar]) -> impl Iterator<Item = Scalar> {
     conditions
         .iter()
         .flat_map(Scalar::conjuncts)
-        .filter(move |own| is_leakproof(own) && !is_volatile(own) && !has_subquery(own))
+        .filter(move |own| is_leakproof(own) && !has_subquery(own))
         .cloned()
 }
 
-/// Returns true if an expression reveals nothing of its columns but its result. The rows of its subqueries are not tested.
+/// Returns true if an expression has no effect and cannot fail. The rows of its subqueries are not tested.
+///
+/// That must also hold for parts without columns, because a hidden row can decide whether they are evaluated.
 fn is_leakproof(scalar: &Scalar) -> bool {
-    let is_fixed = |own: &Scalar| !own.any(&mut |part| matches!(part.kind, ScalarKind::Column(_)));
     let mut is_safe = match &scalar.kind {
         ScalarKind::Column(_)
+        | ScalarKind::Constant(_)
+        | ScalarKind::Parameter(_)
+        | ScalarKind::Session(_)
         | ScalarKind::Compare(..)
         | ScalarKind::InList(..)
         | ScalarKind::And(_)
@@ -162,8 +176,10 @@ fn is_leakproof(scalar: &Scalar) -> bool {
         | ScalarKind::Cast(_, Cast::Relabel) => true,
         ScalarKind::Subquery(subquery) => match &subquery.kind {
             SubqueryKind::Quantified { condition, .. } => is_leakproof(condition),
-            SubqueryKind::Value(_) | SubqueryKind::Exists | SubqueryKind::Array(_) => true,
+            SubqueryKind::Exists => true,
+            SubqueryKind::Value(_) | SubqueryKind::Array(_) => false,
         },
+        ScalarKind::Array(items) => items.iter().all(|item| item.pg_type.oid != scalar.pg_type.oid),
         ScalarKind::Cast(value, Cast::Function(_)) => {
             let rank = |own| {
                 [
@@ -180,15 +196,19 @@ fn is_leakproof(scalar: &Scalar) -> bool {
             rank(value.pg_type).is_some_and(|from| Some(from) < rank(scalar.pg_type))
         }
         ScalarKind::AnyElement { operator, .. } => comparison_of(operator).is_some(),
-        ScalarKind::Call(function, arguments) if BUCKET_FUNCTIONS.contains(&function.name) => {
-            arguments.iter().enumerate().all(|(at, own)| at == 1 || is_fixed(own))
+        ScalarKind::Call(function, arguments) if TIME_SHIFTS.contains(&function.name) => {
+            arguments.iter().all(|own| match &own.kind {
+                ScalarKind::Session(_) => true,
+                ScalarKind::Constant(ScalarValue::IntervalMonthDayNano(Some(shift))) => {
+                    shift.months.unsigned_abs().max(shift.days.unsigned_abs()) <= SHIFT_UNITS_MAX
+                }
+                _ => false,
+            })
         }
         ScalarKind::Call(function, _) => comparison_of(function).is_some(),
         _ => false,
     };
-    if !is_safe {
-        return is_fixed(scalar);
-    }
-    scalar.each_operand(&mut |operand| is_safe &= is_leakproof(operand));
+
+    scalar.each_operand(&mut |operand| is_safe = is_safe && is_leakproof(operand));
     is_safe
 }

@@ -144,7 +144,10 @@ fn construct_ranges<'a>(
             }
             Some(_) => return Err(Error::of("42601", "invalid range bound flags")),
             None => {
-                return Err(Error::of("22000", "range constructor flags argument must not be null"));
+                return Err(Error::of(
+                    "22000",
+                    "range constructor flags argument must not be null",
+                ));
             }
         };
         Ok(own.encode(&own.between(bounds.next().expect("each row has bounds").into(), included)?))
