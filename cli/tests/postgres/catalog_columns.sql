@@ -12,7 +12,8 @@ CREATE MATERIALIZED VIEW s.total AS SELECT count(*) AS n FROM s.site;
 INSERT INTO s.site (code) VALUES ('a'), ('b');
 
 -- Every table and view has PostgreSQL's columns. Only those that docs/sql/catalog.md names have other types.
-SELECT relname, relkind, relisshared, relnatts, left(md5(string_agg(concat(attname, attnotnull, CASE WHEN relnamespace = 11 AND relname NOT IN ('pg_stat_activity', 'pg_locks') AND atttypid NOT IN (1009, 2277) AND atttypid < 10000 THEN atttypid END), ' ' ORDER BY attnum)), 8) FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE relnamespace IN (11, 'information_schema'::regnamespace) AND relkind IN ('r', 'v') AND attnum > 0 AND relname !~ '^_' GROUP BY 1, 2, 3, 4;
+-- In PostgreSQL, pg_stat_statements belongs to an extension.
+SELECT relname, relkind, relisshared, relnatts, left(md5(string_agg(concat(attname, attnotnull, CASE WHEN relnamespace = 11 AND relname NOT IN ('pg_stat_activity', 'pg_locks') AND atttypid NOT IN (1009, 2277) AND atttypid < 10000 THEN atttypid END), ' ' ORDER BY attnum)), 8) FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE relnamespace IN (11, 'information_schema'::regnamespace) AND relkind IN ('r', 'v') AND attnum > 0 AND relname !~ '^_|^pg_stat_statements$' GROUP BY 1, 2, 3, 4;
 
 SELECT oid IS NULL, nspname, nspowner IS NULL, nspacl FROM pg_namespace WHERE nspname = 's';
 SELECT oid IS NULL, relname, relnamespace IS NULL, reltype IS NULL, reloftype, relowner IS NULL, relam, relfilenode IS NULL, reltablespace, relpages IS NULL, reltuples IS NULL, relallvisible, reltoastrelid IS NULL, relhasindex, relisshared, relpersistence, relkind, relnatts, relchecks, relhasrules, relhastriggers, relhassubclass, relrowsecurity, relforcerowsecurity, relispopulated, relreplident, relispartition, relrewrite, relfrozenxid IS NULL, relminmxid IS NULL, relacl, reloptions, relpartbound FROM pg_class WHERE relnamespace = 's'::regnamespace;

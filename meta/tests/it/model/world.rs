@@ -498,7 +498,7 @@ impl World {
         let boot = if fenced && setting.has(Bug::BootNotChecked) { Boot(2) } else { Boot(1) };
         let forgotten = setting.has(Bug::WriteForgotten) && number == 1;
         let record = CommitRecord {
-            notifications: Vec::new(),
+            notifications: None,
             txn: TxnId { boot, ..txn_id(number) },
             write: (setting.one_write && !forgotten).then_some((WriteId([1; 16]), 5)),
             erases: None,

@@ -166,6 +166,8 @@ fn functions_need_the_right_that_is_decided_for_them() {
     }
     for function in FUNCTIONS {
         let allowed: &[&str] = match function.right {
+            // These test the ownership of the database themselves.
+            Right::Any if function.name.ends_with("_background_workers") => &[],
             Right::Any => &["nobody", "reader", "monitor"],
             Right::Read => &["reader"],
             Right::Measure => &["reader", "monitor"],

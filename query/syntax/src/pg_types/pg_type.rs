@@ -331,6 +331,8 @@ mod tests {
                 let without_length = element.oid == PgType::BPCHAR.oid && shown.modifier < 0;
                 let name = format_type(shown);
                 let name = if without_length { name.replace("character", "bpchar") } else { name };
+                let is_unsized_bit = element.oid == PgType::BIT.oid && shown.modifier < 0;
+                let name = if is_unsized_bit { name.replace("bit", "\"bit\"") } else { name };
                 assert_eq!(column.to_string(), name);
                 let field = hypertide_proto::schema::Column::new("x", column).to_field();
                 assert_eq!(PgType::of_arrow_field(&field), shown, "{column}");

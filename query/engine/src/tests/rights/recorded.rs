@@ -58,7 +58,7 @@ fn run_as(
             return Err(state.to_owned());
         }
         if let [_, found @ .., tag] = lines.as_slice()
-            && tag.starts_with("SELECT")
+            && (tag.starts_with("SELECT") || sql.contains(" RETURNING "))
         {
             rows.extend(found.iter().map(|row| (*row).to_owned()));
         }
