@@ -396,7 +396,8 @@ impl RemoteFragmentExec {
         if other_node_may_do(&error) {
             self.note_failure(statement, node, &error);
             if error.code == Code::Version && !self.is_frozen {
-                return Ok(self.bypass_release(piece.fragment.clone(), Arc::clone(context)));
+                // The node stays a source of rows: during an upgrade, the other replica may be restarting.
+                return self.run_locally(&piece.fragment, context);
             }
             if let Some(plan) = self.elsewhere(&piece.fragment, Slow::Silent) {
                 return plan.execute(0, Arc::clone(context));
@@ -404,25 +405,6 @@ impl RemoteFragmentExec {
             self.request_new_plan(&piece.fragment, statement);
         }
         Err(sql_error(self.node_name(node), error))
-    }
-
-    /// Leaves a fragment to replicas that can run its plan, or else to this node.
-    fn bypass_release(
-        &self,
-        fragment: Fragment,
-        context: Arc<TaskContext>,
-    ) -> SendableRecordBatchStream {
-        let own = self.clone();
-        let rows = async move {
-            if let Some(plan) = own.elsewhere(&fragment, Slow::Silent) {
-                match first_of(plan, Arc::clone(&context)).await {
-                    Err(error) if other_node_may_do(&crate::rpc_error(&error)) => {}
-                    rows => return rows,
-                }
-            }
-            own.run_locally(&fragment, &context)
-        };
-        Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::once(rows).try_flatten()))
     }
 
     /// Makes other statements avoid a failed node, unless the failure concerns this snapshot only.

@@ -144,3 +144,20 @@ async fn failures_and_other_releases_cost_only_time() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_another_release_serves_while_its_partner_restarts() {
+    let mut cluster = start().await;
+    let sql = "SELECT count(*) FROM conditions WHERE humidity > 7";
+    let expected = sorted_rows(&cluster, sql, false).await;
+    for restarting in 0..cluster.data.len() {
+        cluster.engine =
+            crate::Engine { suspects: Default::default(), ..crate::Engine::clone(&cluster.engine) }
+                .into();
+        for (at, node) in cluster.data.values().enumerate() {
+            let is_down = at == restarting;
+            node.trouble(if is_down { Trouble::Break { after: 1 } } else { Trouble::OtherVersion });
+        }
+        assert_eq!(sorted_rows(&cluster, sql, true).await, expected, "{restarting}");
+    }
+}
