@@ -24,9 +24,9 @@ async fn execute(client: &Client, sql: &str) {
 }
 
 /// A client, with the payloads that it has received.
-struct Listener(Client, mpsc::UnboundedReceiver<String>);
+struct ListeningClient(Client, mpsc::UnboundedReceiver<String>);
 
-impl Listener {
+impl ListeningClient {
     async fn start(cluster: &Cluster, node: &str, sql: &str) -> Self {
         let url = format!("postgres://hypertide@{}/hypertide", cluster.endpoint(node, "pg"));
         let (client, mut connection) =
@@ -68,7 +68,7 @@ impl Listener {
 async fn notifications_arrive_in_the_order_of_their_commits() {
     let cluster = Cluster::start(3, 1);
     let mut listener =
-        Listener::start(&cluster, "a3", "LISTEN c; LISTEN gone; UNLISTEN gone").await;
+        ListeningClient::start(&cluster, "a3", "LISTEN c; LISTEN gone; UNLISTEN gone").await;
     execute(&listener.0, "BEGIN; LISTEN undone; UNLISTEN c; ROLLBACK").await;
     assert_eq!(answer(&listener.0, "SELECT pg_listening_channels()").await, "c");
     let [first, second] = [cluster.connect("a1").await, cluster.connect("a2").await];
@@ -89,7 +89,7 @@ async fn notifications_arrive_in_the_order_of_their_commits() {
     execute(&first, "NOTIFY gone, 'x'; COMMIT; DO $$BEGIN NOTIFY c, 'end'; END$$").await;
     assert_eq!(listener.read_to_end().await, "ddl 2 1 deleted late");
 
-    let stuck = Listener::start(&cluster, "a2", "LISTEN flood").await;
+    let stuck = ListeningClient::start(&cluster, "a2", "LISTEN flood").await;
     execute(&stuck.0, "BEGIN").await;
     let flood = |count| {
         format!("SELECT pg_notify('flood', rpad(n::text, 7900)) FROM generate_series(1, {count}) n")

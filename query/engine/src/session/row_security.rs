@@ -30,7 +30,7 @@ pub(crate) struct PolicyNeeds {
 
 /// A condition that a row must satisfy: that of a restrictive policy, or one for all permissive policies.
 #[derive(PartialEq)]
-struct Requirement<'a> {
+struct PolicyRequirement<'a> {
     policy: Option<&'a str>,
     text: String,
 }
@@ -153,9 +153,9 @@ impl Frame {
     async fn find_unmet<'a>(
         &self,
         table: &Table,
-        required: Vec<Requirement<'a>>,
+        required: Vec<PolicyRequirement<'a>>,
         rows: &RecordBatch,
-    ) -> Result<Option<Requirement<'a>>, Error> {
+    ) -> Result<Option<PolicyRequirement<'a>>, Error> {
         if required.is_empty() {
             return Ok(None);
         }
@@ -184,7 +184,7 @@ impl Frame {
         table: &'a Table,
         commands: &[PolicyCommand],
         age: RowAge,
-    ) -> Result<Vec<Requirement<'a>>, Error> {
+    ) -> Result<Vec<PolicyRequirement<'a>>, Error> {
         let Some(security) = rights.row_security(table) else { return Ok(Vec::new()) };
         if !self.facts.settings.on(ROW_SECURITY) && !self.is_for_definition {
             return Err(affected_by_policies(table));
@@ -213,7 +213,7 @@ impl Frame {
                 let text = format!("({})", current_condition(catalog, table, condition));
                 match policy.is_permissive {
                     true => permitting.push(text),
-                    false => restricting.push(Requirement { policy: Some(name), text }),
+                    false => restricting.push(PolicyRequirement { policy: Some(name), text }),
                 }
             }
             let text = if permitting.is_empty() {
@@ -221,7 +221,7 @@ impl Frame {
             } else {
                 format!("({})", permitting.join(" OR "))
             };
-            restricting.insert(0, Requirement { policy: None, text });
+            restricting.insert(0, PolicyRequirement { policy: None, text });
             restricting.retain(|own| !required.contains(own));
             required.append(&mut restricting);
         }

@@ -10,7 +10,7 @@ use hypertide_sql::parser::role::is_cut_off;
 
 use super::{
     Backend, TEXT_BYTES_MAX,
-    statement_text::{Masking, mask_values},
+    statement_text::{ValueMasking, mask_values},
     visible,
 };
 use crate::Error;
@@ -111,7 +111,7 @@ impl Backend {
             duration_ms = event.took.map(|took| took.as_micros() as f64 / 1000.0),
             sqlstate = event.sqlstate,
             error = event.error,
-            statement = visible(&mask_values(sql, Masking::Quoted)),
+            statement = visible(&mask_values(sql, ValueMasking::Quoted)),
             "{title}"
         );
     }

@@ -9,7 +9,7 @@ const VALUE: &str = "\0";
 
 /// The values that a text loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Masking {
+pub(super) enum ValueMasking {
     /// Quoted literals become `'?'`.
     Quoted,
     /// Literals and parameters become [`VALUE`]. Lists of them after IN, ARRAY and VALUES lose their lengths.
@@ -17,7 +17,7 @@ pub(super) enum Masking {
 }
 
 /// Returns a text without comments and values, and with single blanks. It need not be valid SQL.
-pub(super) fn mask_values(sql: &str, masking: Masking) -> String {
+pub(super) fn mask_values(sql: &str, masking: ValueMasking) -> String {
     let sql = sql.split_at(sql.floor_char_boundary(SCANNED_BYTES_MAX)).0;
     let bytes = sql.as_bytes();
     let mut out = String::with_capacity(sql.len().min(256));
@@ -29,10 +29,10 @@ pub(super) fn mask_values(sql: &str, masking: Masking) -> String {
             [b' ', next, ..] if at > copied && !next.is_ascii_whitespace() => None,
             [b' ' | b'\n' | b'\t' | b'\r', ..] | [b'-', b'-', ..] | [b'/', b'*', ..] => Some(" "),
             [b'\'' | b'$', ..] if end > at + 1 => {
-                Some(if masking == Masking::Quoted { "'?'" } else { VALUE })
+                Some(if masking == ValueMasking::Quoted { "'?'" } else { VALUE })
             }
             [b'$' | b'-' | b'.', b'0'..=b'9', ..] | [b'0'..=b'9', ..]
-                if masking == Masking::Values && !is_subtraction(bytes, at) =>
+                if masking == ValueMasking::Values && !is_subtraction(bytes, at) =>
             {
                 end += rest
                     .iter()
@@ -56,7 +56,7 @@ pub(super) fn mask_values(sql: &str, masking: Masking) -> String {
     }
     out.push_str(sql.split_at(copied).1);
     out.truncate(out.trim_end_matches([' ', ';']).len());
-    if masking == Masking::Values {
+    if masking == ValueMasking::Values {
         keep_first_row(&mut out);
     }
     out
@@ -143,16 +143,16 @@ mod tests {
                 "insert into t values ($1, $2)",
             ),
         ] {
-            assert_eq!(number_values(&mask_values(sql, Masking::Values)), shape);
+            assert_eq!(number_values(&mask_values(sql, ValueMasking::Values)), shape);
         }
     }
 
     #[test]
     fn no_quoted_text_remains_wherever_a_statement_ends() {
         let sql = "f('zz''zz', E'\\'zz', $a$ zz ä $a$, 7) -- zz\n/* zz */";
-        assert_eq!(mask_values(sql, Masking::Quoted), "f('?', E'?', '?', 7)");
+        assert_eq!(mask_values(sql, ValueMasking::Quoted), "f('?', E'?', '?', 7)");
         for (end, _) in sql.char_indices() {
-            for masking in [Masking::Quoted, Masking::Values] {
+            for masking in [ValueMasking::Quoted, ValueMasking::Values] {
                 assert!(!mask_values(&sql[..end], masking).contains('z'), "{end}");
             }
         }

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     TEXT_BYTES_MAX,
-    statement_text::{Masking, mask_values, number_values},
+    statement_text::{ValueMasking, mask_values, number_values},
 };
 
 /// Number of shapes at which the least used tenth is forgotten.
@@ -73,7 +73,7 @@ impl StatementTotals {
         took: Duration,
         rows: u64,
     ) {
-        let text = mask_values(sql, Masking::Values);
+        let text = mask_values(sql, ValueMasking::Values);
         let key = ShapeKey { role, database, shape: xxh3_64(text.as_bytes()) };
         let ms = took.as_secs_f64() * 1000.0;
         let one = ShapeTotals {
