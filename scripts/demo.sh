@@ -180,6 +180,8 @@ run "$one_place"
 late_row
 
 all_hours=${everywhere% LIMIT 10}
+# The last digit of a sum of floats depends on the order of the rows, and a flush or a move sorts them. Numerics are exact.
+all_hours=${all_hours/avg(temperature)/count(*), avg(temperature::numeric)}
 victim=$(answering "$everywhere")
 victim=${victim##* }
 before=$(sql --format csv -c "$all_hours")
@@ -189,6 +191,7 @@ start=$(now_ms)
 after=$(sql --format csv -c "$all_hours")
 if [ "$before" != "$after" ]; then
     echo "Without $victim, the first query gives another answer." >&2
+    diff <(echo "$before") <(echo "$after") | head >&2
     exit 1
 fi
 echo "Without $victim, the first query gives the same answer for all $(($(wc -l <<<"$after") - 1)) hours, after $(since "$start")."
