@@ -64,6 +64,16 @@ install_zabbix() (
     ln -s usr/sbin bin
 )
 
+# Unpacks packages whose installation would start services into the directory with the first argument's name.
+unpack_debian() (
+    mkdir -p "$installed/$1"
+    cd "$installed/$1"
+    [ ! -e bin ] || return 0
+    apt-get download -qq "${@:2}"
+    for package in *.deb; do dpkg --extract "$package" .; done
+    ln -s usr/bin bin
+)
+
 install_tool() {
     install_debian postgresql-15
     install_python python 'psycopg[binary]==3.3.11'
@@ -74,9 +84,11 @@ install_tool() {
     dbt) install_python dbt dbt-core==1.10.23 dbt-postgres==1.11.0 'psycopg[binary]==3.3.11' ;;
     django) install_python python django==5.2.20 ;;
     django_timescaledb) install_python python django==5.2.20 django-timescaledb==0.2.13 ;;
+    influxdb) install_python python influxdb==5.3.2 influxdb-client==1.50.0 influxdb3-python==0.21.0 pyarrow==27.0.0 ;;
     jdbc) install_debian openjdk-17-jdk-headless libpostgresql-jdbc-java ;;
     knex | node_pg) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 knex@3.3.0 ;;
     mlflow) install_python mlflow mlflow==3.19.0 psycopg2-binary==2.9.13 'psycopg[binary]==3.3.11' ;;
+    opentelemetry) install_python python opentelemetry-{sdk,exporter-otlp-proto-{grpc,http}}==1.46.2 ;;
     pandas | polars) install_python python pandas==3.1.2 polars==2.2.0 connectorx==0.4.6 pyarrow==27.0.0 sqlalchemy==2.1.10 ;;
     pgadmin)
         install_debian chromium
@@ -86,6 +98,7 @@ install_tool() {
     pgcli) install_python python pgcli==4.7.1 ;;
     postgres_exporter) install_debian prometheus-postgres-exporter ;;
     procrastinate) install_python python procrastinate==3.10.0 ;;
+    prometheus) unpack_debian prometheus prometheus prometheus-node-exporter ;;
     psqlodbc)
         install_debian odbc-postgresql unixodbc
         install_python python pyodbc==5.5.0
@@ -93,6 +106,7 @@ install_tool() {
     psycopg2) install_python python psycopg2-binary==2.9.13 ;;
     sequelize) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 sequelize@6.37.8 ;;
     typeorm) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 typeorm@0.3.31 ;;
+    vmagent) unpack_debian vmagent victoria-metrics prometheus prometheus-node-exporter ;;
     zabbix) install_zabbix ;;
     esac
 }
@@ -112,7 +126,7 @@ start_postgresql() {
     createdb -h 127.0.0.1 -p "$port" -U hypertide hypertide
 }
 
-# Starts Hypertide with its log in the given file, and sets `port` and FLIGHT_URL.
+# Starts Hypertide with its log in the given file, and sets `port`, FLIGHT_URL and HTTP_URL.
 start_hypertide() {
     local ready
     mkfifo "$scratch/ready"
@@ -125,7 +139,8 @@ start_hypertide() {
     fi
     port=${BASH_REMATCH[1]}
     FLIGHT_URL=grpc://$(sed -n 's/.* flight="\([^"]*\)".*/\1/p' "$1")
-    export FLIGHT_URL
+    HTTP_URL=$(sed -n 's|.* console="\([^"]*\)/".*|\1|p' "$1")
+    export FLIGHT_URL HTTP_URL
 }
 
 stop_servers() {
@@ -222,7 +237,7 @@ mkdir -p "$installed/logs"
 
 failures=0
 for tool in "${tools[@]}"; do
-    [[ $SERVER_KIND = hypertide || ! $tool =~ ^(django_timescaledb|flight_sql)$ ]] || continue
+    [[ $SERVER_KIND = hypertide || ! $tool =~ ^(django_timescaledb|flight_sql|influxdb|opentelemetry|prometheus|vmagent)$ ]] || continue
     install_tool "$tool" >&2
     report_job "$tool" "$installed/logs/$tool.log"
     if [ "$SERVER_KIND" = hypertide ] && is_application "$tool"; then

@@ -243,6 +243,23 @@ test('the archive shows its range, cold chunks, failure and lag', async () => {
   assert.ok(titles.includes('The archive lags by 6 min'));
 });
 
+test('the editor runs PromQL at present and over a span', async () => {
+  const written = await fetch(`${open.url}write?db=prometheus&precision=s`, { method: 'POST', body: 'heat,room=<b>attic value=21.5 1000' });
+  assert.equal(written.status, 204);
+  await visit(page, 'SQL');
+  const language = page.getByRole('combobox', { name: 'Language' });
+  await language.selectOption('PromQL, now');
+  await runInEditor(page, 'heat @ 1000');
+  await see(page.getByRole('row').filter({ hasText: 'heat{room="<b>attic"}' }), '21.5');
+  await language.selectOption('PromQL, last hour');
+  await click(page, 'Run');
+  await see(page, '241 rows');
+  await page.locator('.chart').waitFor();
+  await runInEditor(page, 'rate(heat)');
+  await see(page, 'expected type');
+  await language.selectOption('SQL');
+});
+
 test('the theme follows the system and the button', async () => {
   const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
   const light = await background();
