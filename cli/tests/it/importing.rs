@@ -163,6 +163,26 @@ async fn a_resumed_import_ends_at_its_last_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_further_run_skips_only_proven_pieces() {
+    play_runs("further_runs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn visibility_maps_save_the_scan_and_miss_no_write() {
+    play_runs("visibility_maps").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_between_runs_keeps_the_buckets() {
+    play_runs("retention").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_of_release_0_4_continues() {
+    play_runs("older_release").await;
+}
+
+/// Runs a script in the language that the head of `further_runs.txt` describes.
+async fn play_runs(name: &str) {
     let server = PostgresServer::start();
     let source = server.connect().await;
     answer(&source, "CREATE DATABASE node").await;
@@ -176,8 +196,9 @@ async fn a_further_run_skips_only_proven_pieces() {
     }
     let cluster = Cluster::start(1, 1);
     let target = cluster.connect("a1").await;
-    let lines = include_str!("../import/further_runs.txt").lines();
-    for (verb, rest) in lines.filter_map(|line| line.split_once(' ')) {
+    let path = format!("{}/tests/import/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(path).expect("it exists");
+    for (verb, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
         match verb {
             "#" => {}
             "source" => source.batch_execute(rest).await.expect(rest),

@@ -111,8 +111,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let start = Instant::now();
     let pauses_jobs = args.pause_jobs;
     let is_precopy = args.precopy;
-    let import = Import::connect(args).await?;
-    let found = ImportProgress::find(&import.target).await.map_err(in_words)?;
+    let (import, found) = Import::connect(args).await?;
     let progress = match found {
         Some(progress) => import.resume(progress).await?,
         None => import.begin().await?,
@@ -157,7 +156,8 @@ struct Import {
 }
 
 impl Import {
-    async fn connect(args: Args) -> anyhow::Result<Self> {
+    /// Also returns the progress of earlier runs.
+    async fn connect(args: Args) -> anyhow::Result<(Self, Option<ImportProgress>)> {
         let mut source = SourceDatabase::new(&args.source, args.source_password_file.as_deref())?;
         let address = args.target.pg(args.pg.clone()).await?;
         let target = connect_target(&address).await?;
@@ -165,15 +165,17 @@ impl Import {
         if args.replication_factor.is_some_and(|replicas| replicas > data_nodes) {
             bail!("--replication-factor exceeds the number of data nodes, which is {data_nodes}");
         }
+        let found = ImportProgress::find(&target).await.map_err(in_words)?;
+        let earlier_tables = found.as_ref().map(|progress| &progress.tables);
         let snapshot =
             SourceSnapshot::take(source.log_in().await?, &args).await.context("read the source")?;
         let joining =
             (0..if args.dry_run { 0 } else { args.clients }).map(|_| snapshot.join(&source));
         let readers = futures::future::try_join_all(joining).await?;
-        let catalog =
-            SourceCatalog::read(&snapshot, &args, data_nodes, address.login.database_name())
-                .await
-                .context("read the source")?;
+        let database = address.login.database_name();
+        let catalog = SourceCatalog::read(&snapshot, &args, data_nodes, database, earlier_tables)
+            .await
+            .context("read the source")?;
         // The readers hold the snapshot from here on.
         snapshot.client.batch_execute("ROLLBACK").await.map_err(in_words)?;
         let password_file = args.source_password_file.as_deref();
@@ -200,7 +202,7 @@ impl Import {
                 table.source_name()
             );
         }
-        Ok(Self { args, snapshot, readers, source_nodes, catalog, address, target })
+        Ok((Self { args, snapshot, readers, source_nodes, catalog, address, target }, found))
     }
 
     /// Lists what can be carried over, and creates the tables unless this is a dry run.
@@ -232,6 +234,7 @@ impl Import {
             verified_at: None,
             done: runner.done,
             left_out: rehearsal.failed.into_iter().map(|step| step.label).collect(),
+            tables: catalog.tables.iter().map(|table| table.name.clone()).collect(),
             pieces: ImportProgress::plan_pieces(catalog, self.args.piece_bytes()),
         };
         progress
@@ -255,6 +258,10 @@ impl Import {
             );
         }
         say!("{}", progress.remarks);
+        let omissions = early_steps::leave_out_role_properties(&self.catalog, &mut progress);
+        if !omissions.is_empty() {
+            say!("new since the first run, and {}", report::list_remarks(&omissions));
+        }
         match &progress.verified_at {
             Some(moment) if self.args.precopy => bail!(
                 "the import has all rows as of {moment}, and copies no more; complete it without --precopy"

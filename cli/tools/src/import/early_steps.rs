@@ -8,9 +8,12 @@ use tokio_postgres::Client;
 use super::{
     progress_tables::ImportProgress,
     source_catalog::SourceCatalog,
-    steps::{Step, StepRunner},
+    steps::{Remark, Step, StepRunner},
 };
 use crate::load::in_words;
+
+/// Start of the label of the step that creates a role with its properties, as in `queries/rights_scope.sql`.
+const ROLE_PROPERTIES: &str = "limits, settings and predefined roles of ";
 
 fn record_step(step: &Step, removal: &str) -> String {
     let values = [&*step.label, &*step.sql, removal].map(quote_literal);
@@ -93,4 +96,33 @@ pub(super) async fn follow_source(
         progress.done.remove(&label);
     }
     Ok(())
+}
+
+/// Leaves out the properties of the roles that an earlier run has imported without any, and returns the remarks.
+///
+/// The source has added them since, or that run was of release 0.3, which ignores BYPASSRLS. No record tells such a role from
+/// one that the target had before, which must not gain rights in other databases.
+pub(super) fn leave_out_role_properties(
+    catalog: &SourceCatalog,
+    progress: &mut ImportProgress,
+) -> Vec<Remark> {
+    let mut remarks = Vec::new();
+    for Step { label, .. } in &catalog.steps {
+        if let Some(role) = label.strip_prefix(ROLE_PROPERTIES)
+            && progress.done.contains(&format!("role {role}"))
+            && !progress.done.contains(label)
+            && progress.left_out.insert(label.clone())
+        {
+            let steps = catalog
+                .steps
+                .iter()
+                .filter(|step| step.label == *label || step.needs.as_ref() == Some(label));
+            remarks.extend(steps.map(|step| Remark {
+                is_left_out: true,
+                label: step.label.clone(),
+                reason: "the target already has the role; use ALTER ROLE or GRANT".to_owned(),
+            }));
+        }
+    }
+    remarks
 }

@@ -20,10 +20,10 @@ const CREATION: &str = "
     CREATE TABLE hypertide_import.pieces (id bigint, relation text, condition text);
     CREATE TABLE hypertide_import.copied (id bigint PRIMARY KEY, row_count bigint, hash_sum bigint)";
 
-/// Additions to the tables, which an interrupted import of release 0.4 lacks.
+/// Additions to the tables, which an interrupted import of release 0.3 lacks.
 const ADDITIONS: &str = "
     ALTER TABLE hypertide_import.pieces ADD key_column text, ADD key_start text, ADD key_end text;
-    ALTER TABLE hypertide_import.copied ADD versions bigint, ADD counters bigint, ADD compared_at bigint, ADD compared_table bigint;
+    ALTER TABLE hypertide_import.copied ADD versions bigint, ADD maps bigint, ADD counters bigint, ADD compared_at bigint, ADD compared_table bigint;
     CREATE TABLE hypertide_import.early_steps (label text PRIMARY KEY, definition text, removal text)";
 
 /// Hashes of the state in which the source had the rows of a piece; `None` where it shows none.
@@ -31,6 +31,8 @@ const ADDITIONS: &str = "
 pub(super) struct SourceStamp {
     /// Of the row versions. An equal hash proves equal rows.
     pub(super) versions: Option<i64>,
+    /// Of the visibility maps, if all pages are all-visible. An equal hash proves equal versions.
+    pub(super) maps: Option<i64>,
     /// Of the statistics and the sizes of files, which prove nothing.
     pub(super) counters: Option<i64>,
 }
@@ -52,7 +54,7 @@ pub(super) struct Piece {
     pub(super) condition: String,
     /// The checksum of what the source has sent, once that is committed.
     pub(super) copied: Option<RowChecksum>,
-    /// The bounds in the condition. A piece of release 0.4 has none.
+    /// The bounds in the condition. A piece of release 0.3 has none.
     pub(super) range: KeyRange,
     pub(super) stamp: SourceStamp,
     pub(super) compared: Option<TargetStamp>,
@@ -71,19 +73,21 @@ impl Piece {
 
     pub(super) fn record_copied(&self, checksum: RowChecksum) -> String {
         format!(
-            "INSERT INTO hypertide_import.copied VALUES ({}, {}, '{}', {}, {}, NULL, NULL)",
+            "INSERT INTO hypertide_import.copied VALUES ({}, {}, '{}', {}, {}, {}, NULL, NULL)",
             self.id,
             checksum.rows,
             checksum.hash_sum.cast_signed(),
             to_literal(self.stamp.versions),
+            to_literal(self.stamp.maps),
             to_literal(self.stamp.counters)
         )
     }
 
     pub(super) fn record_stamp(&self) -> String {
         format!(
-            "UPDATE hypertide_import.copied SET versions = {}, counters = {} WHERE id = {}",
+            "UPDATE hypertide_import.copied SET versions = {}, maps = {}, counters = {} WHERE id = {}",
             to_literal(self.stamp.versions),
+            to_literal(self.stamp.maps),
             to_literal(self.stamp.counters),
             self.id
         )
@@ -189,6 +193,8 @@ pub(super) struct ImportProgress {
     pub(super) verified_at: Option<String>,
     pub(super) done: BTreeSet<String>,
     pub(super) left_out: BTreeSet<String>,
+    /// Names of the tables whose rows the import copies.
+    pub(super) tables: BTreeSet<String>,
     pub(super) pieces: Vec<Piece>,
 }
 
@@ -235,6 +241,11 @@ impl ImportProgress {
             let labels = if row.try_get(1)? { &mut progress.done } else { &mut progress.left_out };
             labels.insert(row.try_get(0)?);
         }
+        for row in
+            target.query("SELECT DISTINCT relation FROM hypertide_import.pieces", &[]).await?
+        {
+            progress.tables.insert(row.try_get(0)?);
+        }
         Ok(Some(progress))
     }
 
@@ -265,7 +276,11 @@ impl ImportProgress {
                     start: row.try_get("key_start")?,
                     end: row.try_get("key_end")?,
                 },
-                stamp: SourceStamp { versions: number("versions")?, counters: number("counters")? },
+                stamp: SourceStamp {
+                    versions: number("versions")?,
+                    maps: number("maps")?,
+                    counters: number("counters")?,
+                },
                 compared: compared.map(|(snapshot, table)| TargetStamp { snapshot, table }),
             });
         }

@@ -35,6 +35,8 @@ const KINDS: [&str; 14] = [
 pub(super) enum SourceVerdict {
     /// The statistics show no write.
     Trusted,
+    /// The visibility maps are the same, and cover all pages.
+    ProvenByMaps,
     /// The row versions are the same.
     Proven,
     /// The rows were read, and have the same checksum.
@@ -53,6 +55,7 @@ pub(super) struct CheckedPiece {
 pub(super) fn print_checks(checked: &[CheckedPiece], pieces: &[Piece]) {
     let titles = [
         (SourceVerdict::Trusted, "not compared"),
+        (SourceVerdict::ProvenByMaps, "proven unchanged without a scan"),
         (SourceVerdict::Proven, "proven unchanged"),
         (SourceVerdict::Equal, "read and found equal"),
         (SourceVerdict::Changed, "changed"),

@@ -7,6 +7,7 @@
 mod row_reader;
 mod source_stamps;
 mod target_commits;
+mod visibility_map;
 
 use std::{
     cell::RefCell,
@@ -178,6 +179,9 @@ impl<'a> RowCopier<'a> {
             if stamp != known && (is_after_snapshot || !table.is_distributed) {
                 piece.stamp = stamp;
                 pair.target.batch_execute(&piece.record_stamp()).await.map_err(in_words)?;
+            }
+            if stamp.maps.is_some() && stamp.maps == known.maps {
+                return Ok(SourceVerdict::ProvenByMaps);
             }
             Ok(if is_proven { SourceVerdict::Proven } else { SourceVerdict::Equal })
         };

@@ -1,6 +1,6 @@
 //! Reads the definitions of the source. The queries in `queries/` return them as statements for the target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use hypertide_sql::functions::quote_literal;
@@ -62,6 +62,7 @@ impl SourceCatalog {
         args: &Args,
         data_nodes: i32,
         target_database: &str,
+        earlier_tables: Option<&BTreeSet<String>>,
     ) -> anyhow::Result<Self> {
         let mut aggregates: Vec<u32> = Vec::new();
         if source.has_timescale {
@@ -84,7 +85,7 @@ impl SourceCatalog {
         }
         if source.has_timescale {
             catalog.read_timescale(source, args, data_nodes).await?;
-            catalog.read_buckets(source).await?;
+            catalog.read_buckets(source, earlier_tables).await?;
         }
         catalog.add_steps(
             &source.query(include_str!("queries/definitions.sql"), &[&aggregates]).await?,
@@ -232,7 +233,12 @@ impl SourceCatalog {
     }
 
     /// Reads the buckets of the continuous aggregates, and adds a table of history for those before the first raw row.
-    async fn read_buckets(&mut self, source: &SourceSnapshot) -> anyhow::Result<()> {
+    /// A further run keeps the choice of the first, whatever retention has dropped since; `view_rows` adds a missing table.
+    async fn read_buckets(
+        &mut self,
+        source: &SourceSnapshot,
+        earlier_tables: Option<&BTreeSet<String>>,
+    ) -> anyhow::Result<()> {
         for row in source.query(timescale_query!("queries/timescale_history.sql"), &[]).await? {
             let found =
                 source.client.query_one(row.try_get::<_, &str>(2)?, &[]).await.map_err(in_words)?;
@@ -249,8 +255,10 @@ impl SourceCatalog {
                 table.relation,
                 row.try_get::<_, &str>(3)?
             );
-            let has_history: bool =
-                source.client.query_one(&query, &[]).await.map_err(in_words)?.try_get(0)?;
+            let has_history = match earlier_tables {
+                Some(names) => names.contains(&table.name),
+                None => source.client.query_one(&query, &[]).await.map_err(in_words)?.try_get(0)?,
+            };
             if !has_history {
                 continue;
             }

@@ -21,7 +21,7 @@
     SELECT 'schemas', oid, label, NULL, format('CREATE SCHEMA IF NOT EXISTS %I', nspname) FROM schemas WHERE nspname <> 'public'
     UNION ALL
     SELECT 'schemas', oid, format('extension %I', extname), NULL, format('CREATE EXTENSION IF NOT EXISTS %I', extname)
-    FROM pg_extension WHERE extname NOT IN ('plpgsql', 'timescaledb')
+    FROM pg_extension WHERE extname NOT IN ('plpgsql', 'timescaledb', 'pageinspect')
     UNION ALL
     SELECT 'types', oid, label, NULL, format('CREATE TYPE %s AS ENUM (%s)', name,
         (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid))

@@ -35,6 +35,10 @@ WITH RECURSIVE tables AS (
             ARRAY(SELECT (attnum, attname, atttypid, atttypmod) FROM pg_attribute WHERE attrelid = typrelid ORDER BY attnum),
             ARRAY(SELECT enumlabel FROM pg_enum e WHERE enumtypid = t.oid ORDER BY e.oid)), ' ' ORDER BY t.oid), 0) AS form
     FROM types JOIN pg_type t USING (oid) GROUP BY root
+), page_reader AS MATERIALIZED (
+    SELECT p.oid::regproc AS function, proargtypes[2]::regtype AS page_type
+    FROM pg_proc p JOIN pg_depend ON (classid, objid, deptype) = (p.tableoid, p.oid, 'e') JOIN pg_extension e ON e.oid = refobjid
+    WHERE (extname, proname, pronargs) = ('pageinspect', 'get_raw_page', 3) AND current_setting('is_superuser')::bool AND NOT pg_is_in_recovery()
 )
 SELECT json_build_object(
     'table', t.name, 'chunk', chunk::regclass::text, 'range', json_build_object('start', start, 'end', "end"),
@@ -42,6 +46,13 @@ SELECT json_build_object(
     -- A crash, which resets the archiver's statistics, or a restore can undo transactions, and their ids are then used again.
     'identity', concat_ws(' ', pg_postmaster_start_time(), (SELECT stats_reset FROM pg_stat_archiver), current_setting('lc_monetary'),
         form, c.oid, relfilenode, is_compressed),
+    -- The map of an unlogged table has no LSNs. Naming the table locks it, so that VACUUM does not truncate the map meanwhile.
+    'map_query', (
+        SELECT format('SELECT pg_relation_filenode(%1$L), (pg_relation_size(%1$L) / %2$s)::oid, ARRAY('
+                'SELECT %3$s(%1$L::text, ''vm''::text, page::%4$s) FROM generate_series(0, pg_relation_size(%1$L, ''vm'') / %2$s - 1) AS page'
+            '), EXISTS (SELECT FROM ONLY %1$s WHERE false)', c.oid::regclass, current_setting('block_size'), function, page_type)
+        FROM page_reader WHERE (relkind, relpersistence) = ('r', 'p')
+    ),
     'files', coalesce(files.list, '[]'),
     'has_versions', coalesce(files.are_heaps AND NOT names_objects AND (is_compressed IS NOT TRUE OR chunk IN (SELECT chunk FROM compressed))
         AND has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid), false)

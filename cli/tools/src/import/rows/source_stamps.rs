@@ -4,7 +4,7 @@
 //! content, and two snapshots that see the same such versions see the same rows. The server hashes them in a scan that decodes
 //! and sends nothing; a compressed chunk has one version for up to 1,000 rows.
 //!
-//! Nothing cheaper is a proof. Sizes miss updates, file times follow checkpoints, and VACUUM sets the visibility map again.
+//! Only [`super::visibility_map`] saves that scan with a proof. Sizes miss updates, and file times follow checkpoints.
 //! The statistics lag, and miss sessions without `track_counts`, so they count only with `--trust-statistics`.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -16,6 +16,7 @@ use tokio::sync::OnceCell;
 use tokio_postgres::Client;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::visibility_map::read_map_state;
 use crate::{
     import::{
         progress_tables::{Piece, SourceStamp},
@@ -48,6 +49,8 @@ struct RowStore {
     files: Vec<(u32, String)>,
     is_foreign: bool,
     has_versions: bool,
+    /// Query for the visibility map, if the source shows it.
+    map_query: Option<String>,
     #[serde(skip)]
     span: KeySpan,
     #[serde(skip)]
@@ -57,6 +60,8 @@ struct RowStore {
     /// The versions of a chunk, which several pieces share.
     #[serde(skip)]
     versions: OnceCell<String>,
+    #[serde(skip)]
+    map_state: OnceCell<Option<String>>,
 }
 
 impl SourceStamps {
@@ -108,7 +113,7 @@ impl SourceStamps {
         texts.collect::<Option<_>>().map(hash_texts)
     }
 
-    /// Scans the row versions of a piece, or of all chunks that it touches.
+    /// Scans the row versions of a piece, or of all chunks that it touches, unless their visibility maps are as before.
     pub(super) async fn take(
         &self,
         source: &Client,
@@ -118,6 +123,12 @@ impl SourceStamps {
         let Some(stores) = self.find_stores(table, piece) else {
             return Ok(SourceStamp::default());
         };
+        let counters = self.hash_counters(table, piece);
+        let maps = try_join_all(stores.iter().map(|store| store.read_map(source))).await?;
+        let maps = maps.into_iter().collect::<Option<_>>().map(hash_texts);
+        if maps.is_some() && maps == piece.stamp.maps {
+            return Ok(SourceStamp { counters, ..piece.stamp });
+        }
         let scans = stores.into_iter().map(|store| async move {
             match table.is_hypertable {
                 true => store
@@ -129,11 +140,21 @@ impl SourceStamps {
             }
         });
         let versions = Some(hash_texts(try_join_all(scans).await?));
-        Ok(SourceStamp { versions, counters: self.hash_counters(table, piece) })
+        Ok(SourceStamp { versions, maps, counters })
     }
 }
 
 impl RowStore {
+    async fn read_map(&self, source: &Client) -> anyhow::Result<Option<String>> {
+        let Some(query) = &self.map_query else { return Ok(None) };
+        let client = self.data_node.as_deref().unwrap_or(source);
+        let state = self.map_state.get_or_try_init(|| read_map_state(client, query)).await;
+        let state = state
+            .map_err(in_words)
+            .with_context(|| format!("read a visibility map of {}", self.table))?;
+        Ok(state.as_ref().map(|state| format!("{} {state}", self.identity)))
+    }
+
     async fn scan_versions(&self, source: &Client, condition: &str) -> anyhow::Result<String> {
         let query = format!(
             "SELECT ARRAY(SELECT (heap, relfilenode, relnatts, versions, hash) FROM pg_class JOIN (\
