@@ -26,7 +26,7 @@ use datafusion::{
         joins::utils::build_join_schema,
         metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet, RecordOutput as _},
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
-        stream::RecordBatchStreamAdapter,
+        stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter},
         union::UnionExec,
     },
 };
@@ -67,7 +67,7 @@ pub struct AsofCondition {
     pub direction: AsofDirection,
 }
 
-/// The operator. Its result has one partition.
+/// The operator. Its second partition is empty: operators planned above a single one could not follow it to the data nodes.
 #[derive(Debug)]
 pub struct AsofJoinExec {
     pub sides: [Plan; 2],
@@ -91,7 +91,7 @@ impl AsofJoinExec {
         let (schema, _) = build_join_schema(&left, &right, &JoinType::Left);
         let properties = Arc::new(PlanProperties::new(
             EquivalenceProperties::new(Arc::new(schema)),
-            Partitioning::UnknownPartitioning(1),
+            Partitioning::UnknownPartitioning(2),
             EmissionType::Final,
             Boundedness::Bounded,
         ));
@@ -195,7 +195,14 @@ impl ExecutionPlan for AsofJoinExec {
         Some(self.metrics.clone_inner())
     }
 
-    fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        if partition > 0 {
+            return Ok(Box::pin(EmptyRecordBatchStream::new(self.schema())));
+        }
         let rows = stream::try_unfold(self.start_merge(&context)?, |mut merge| async move {
             Ok(merge.next_batch().await?.map(|batch| (batch, merge)))
         });

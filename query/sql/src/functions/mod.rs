@@ -154,7 +154,7 @@ impl Function {
 /// Tables of all families.
 const FAMILIES: [&[&[Function]]; 11] = [
     aggregate::FUNCTIONS,
-    &[aggregate::range_frame::FUNCTIONS],
+    &[aggregate::range_frame::FUNCTIONS, aggregate::promql_steps::FUNCTIONS],
     array::FUNCTIONS,
     datetime::FUNCTIONS,
     expression::FUNCTIONS,

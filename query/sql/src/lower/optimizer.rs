@@ -1,5 +1,6 @@
 //! Optimizer of logical plans: DataFusion's rules, without those that bound queries need no more.
 
+mod barrier_bounds;
 mod sort_keys;
 
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use datafusion::{
     },
 };
 
-use self::sort_keys::ShortenSortKeys;
+use self::{barrier_bounds::PushBoundsBelowBarriers, sort_keys::ShortenSortKeys};
 use super::connectives::BalanceConditions;
 use crate::{Error, interrupt::check_interrupt};
 
@@ -61,6 +62,7 @@ fn rules() -> Rules {
             rule: PushDownFilter::new(),
             skip: |plan| filters_total(plan) || samples_gaps(plan),
         }),
+        Arc::new(PushBoundsBelowBarriers),
         Arc::new(BalanceConditions),
         Arc::new(EliminateAggregateDistinct::new()),
         Arc::new(SingleDistinctToGroupBy::new()),

@@ -187,8 +187,8 @@ pub(super) struct Cluster {
     /// True if data nodes also serve requests about chunks. If not, they do not answer probes either, so that a test
     /// can make one fall silent.
     ordered: bool,
-    /// True to plan exchanges for any number of rows.
-    pub(super) exchanges: bool,
+    /// The setting `hypertide.exchange_min_rows`.
+    pub(super) exchange_rows: Option<&'static str>,
     dir: TempDir,
 }
 
@@ -257,7 +257,7 @@ impl Cluster {
             access,
             version_age,
             ordered,
-            exchanges: false,
+            exchange_rows: None,
             dir,
         };
         for number in 1..=nodes {
@@ -457,10 +457,10 @@ impl Cluster {
         ] {
             session.settings.set(name, &on.to_string(), SettingScope::Session).expect("a setting");
         }
-        if self.exchanges {
+        if let Some(rows) = self.exchange_rows {
             session
                 .settings
-                .set("hypertide.exchange_min_rows", "0", SettingScope::Session)
+                .set("hypertide.exchange_min_rows", rows, SettingScope::Session)
                 .expect("a setting");
         }
         session.frame().await.expect("a snapshot")

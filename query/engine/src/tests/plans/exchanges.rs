@@ -5,7 +5,31 @@ use hypertide_proto::schema::ColumnType;
 use super::cluster::{Cluster, Trouble};
 
 /// Each query with the number of its exchanges and broadcasts.
-const QUERIES: [(&str, [usize; 2]); 14] = [
+const QUERIES: [(&str, [usize; 2]); 20] = [
+    (
+        "SELECT a.location, count(*) FROM conditions a ASOF JOIN conditions b ON a.humidity = b.humidity AND a.time > b.time GROUP BY 1",
+        [3, 0],
+    ),
+    (
+        "SELECT count(DISTINCT humidity), count(DISTINCT time), count(*), avg(temperature) FROM conditions",
+        [1, 0],
+    ),
+    (
+        "SELECT count(DISTINCT humidity), count(*), stddev(temperature) FROM conditions WHERE temperature * 2 < 0",
+        [1, 0],
+    ),
+    (
+        "SELECT humidity % 3, max(location), sum(DISTINCT 100 / humidity::int) FILTER (WHERE humidity > 0), count(DISTINCT location) FROM conditions GROUP BY 1",
+        [2, 0],
+    ),
+    (
+        "SELECT count(*), sum(b.temperature) FROM conditions a ASOF LEFT JOIN conditions b ON a.humidity = b.humidity AND a.time > b.time",
+        [2, 0],
+    ),
+    (
+        "SELECT count(*), sum(b.temperature) FROM conditions a JOIN conditions b ON a.humidity = b.humidity AND b.time BETWEEN a.time AND a.time + interval '9 hours'",
+        [2, 0],
+    ),
     (
         "SELECT humidity, avg(temperature), count(*) FROM conditions GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 5",
         [1, 0],
@@ -51,7 +75,7 @@ const QUERIES: [(&str, [usize; 2]); 14] = [
 
 async fn start() -> Cluster {
     let mut cluster = Cluster::start_keeping(5, std::time::Duration::from_secs(60)).await;
-    cluster.exchanges = true;
+    cluster.exchange_rows = Some("0");
     cluster.create_conditions(5, 2).await;
     let rows = "SELECT timestamptz '2024-01-01' + i * interval '3 min', 'p' || i % 31, i::float8, nullif(i % 97, 5) FROM generate_series(1, 900) i";
     cluster.insert("conditions", rows).await;
@@ -159,5 +183,21 @@ async fn a_node_of_another_release_serves_while_its_partner_restarts() {
             node.trouble(if is_down { Trouble::Break { after: 1 } } else { Trouble::OtherVersion });
         }
         assert_eq!(sorted_rows(&cluster, sql, true).await, expected, "{restarting}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_asof_join_sends_only_a_small_second_side_along() {
+    let mut cluster = start().await;
+    cluster.exchange_rows = Some("400");
+    let few = "(SELECT * FROM conditions WHERE humidity = 7)";
+    for (first, second, broadcasts) in [("conditions", few, 1), (few, "conditions", 0)] {
+        let sql = format!(
+            "SELECT count(*), sum(b.temperature) FROM {first} a ASOF LEFT JOIN {second} b ON a.time > b.time"
+        );
+        let expected = sorted_rows(&cluster, &sql, false).await;
+        let answer = cluster.query(&sql, true).await.unwrap();
+        assert_eq!(answer.explain().matches("BroadcastExec").count(), broadcasts, "{sql}");
+        assert_eq!(answer.lines(), expected);
     }
 }

@@ -129,19 +129,22 @@ fn push_single(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan
         // Split into two steps, so that the node can use all its cores.
         let partial = remade(aggregate, AggregateMode::Partial, Arc::clone(fragment.inner()))?;
         let partial = summarized(fragment, partial)?;
-        let group_by = aggregate.group_expr().as_final();
-        let filters = vec![None; aggregate.filter_expr().len()];
-        let last = AggregateExec::try_new(
-            AggregateMode::Final,
-            group_by,
-            aggregate.aggr_expr().to_vec(),
-            filters,
-            gathered(&partial),
-            aggregate.input_schema(),
-        )?;
+        let last = final_step(aggregate, &partial)?;
         Arc::new(with_limit_of(aggregate, last))
     };
     Ok(Some(Arc::new(fragment.with_inner(inner, spread))))
+}
+
+/// Returns the step that completes the states of an aggregate over rows.
+pub(super) fn final_step(aggregate: &AggregateExec, states: &Plan) -> Result<AggregateExec> {
+    AggregateExec::try_new(
+        AggregateMode::Final,
+        aggregate.group_expr().as_final(),
+        aggregate.aggr_expr().to_vec(),
+        vec![None; aggregate.filter_expr().len()],
+        gathered(states),
+        aggregate.input_schema(),
+    )
 }
 
 /// Combines the two steps of an aggregate over the last rows of one partition, on a data node. The scan returns few rows for

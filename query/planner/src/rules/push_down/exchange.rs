@@ -3,6 +3,8 @@
 //! An exchange costs a round and a second transfer. So it is planned only if many rows would otherwise reach the access node, and far
 //! fewer do so afterwards.
 
+mod distinct_split;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
@@ -16,14 +18,17 @@ use datafusion::{
         sorts::sort::SortExec,
     },
 };
-use hypertide_distributed::{ChunkScanExec, ExchangeExec, RemoteFragmentExec, Spread};
+use hypertide_distributed::{
+    AsofJoinExec, ChunkScanExec, ExchangeExec, RemoteFragmentExec, Spread,
+};
 use hypertide_proto::ids::NodeId;
 use hypertide_runtime::worker_pool::cores;
 
+use self::distinct_split::DistinctSplit;
 use super::{
-    aggregate::remade,
+    aggregate::{final_step, remade},
     below_exchange,
-    filter_and_project::{can_travel, with_input},
+    filter_and_project::{self, can_travel, with_input},
     join, on_one_node, window,
 };
 use crate::rules::{
@@ -50,7 +55,12 @@ pub(super) fn reduces_input(node: &Plan, is_reduced: bool) -> bool {
 /// Moves an operator into a fragment that receives rows from others.
 pub(super) fn push(node: &Plan, is_reduced: bool) -> Result<Option<Plan>> {
     let is_window = window_functions(node.as_ref()).is_some();
-    if !(is_window || node.is::<AggregateExec>() || node.is::<HashJoinExec>()) {
+    let asof_join = node.downcast_ref::<AsofJoinExec>();
+    if !(is_window
+        || node.is::<AggregateExec>()
+        || asof_join.is_some()
+        || node.is::<HashJoinExec>())
+    {
         return Ok(None);
     }
     let operators = all_operators(node);
@@ -70,7 +80,7 @@ pub(super) fn push(node: &Plan, is_reduced: bool) -> Result<Option<Plan>> {
         Some(aggregate) => choice.push_aggregate(node, aggregate),
         None if !choice.is_reduced => Ok(None),
         None if is_window => choice.push_window(node),
-        None => choice.push_join(node),
+        None => asof_join.map_or_else(|| choice.push_join(node), |own| choice.push_asof_join(own)),
     }
 }
 
@@ -97,12 +107,20 @@ impl ExchangeChoice {
         };
         let needs_order = node.output_ordering().is_some()
             || node.required_input_ordering().iter().any(Option::is_some);
-        if keys.is_empty()
-            || needs_order
+        if needs_order
             || aggregate.group_expr().has_grouping_set()
             || aggregate.limit_options().is_some()
         {
             return Ok(None);
+        }
+        let first_step = match mode {
+            AggregateMode::Final => source.inner().downcast_ref(),
+            _ => Some(aggregate),
+        };
+        if let Some(first_step) = first_step
+            && let Some(pushed) = self.push_distinct(node, first_step, source, raw)?
+        {
+            return Ok(Some(pushed));
         }
         let [rows, groups] = estimate_rows([raw, node]);
         let sent = if mode == AggregateMode::Final {
@@ -110,11 +128,53 @@ impl ExchangeChoice {
         } else {
             rows
         };
-        let gains = sent >= self.rows_min && (self.is_reduced || sent >= groups * GAIN_MIN);
+        let gains = !keys.is_empty()
+            && sent >= self.rows_min
+            && (self.is_reduced || sent >= groups * GAIN_MIN);
         let Some(nodes) = choose_readers(&[source]).filter(|_| gains) else { return Ok(None) };
         Ok(Some(Arc::new(
             source.over_shares(remade(aggregate, mode, ExchangeExec::over(source, keys))?, &nodes),
         )))
+    }
+
+    /// Divides the arguments of DISTINCT among the nodes, if each group has many.
+    fn push_distinct(
+        &self,
+        node: &Plan,
+        first_step: &AggregateExec,
+        source: &RemoteFragmentExec,
+        raw: &Plan,
+    ) -> Result<Option<Plan>> {
+        let (Some(split), Some(nodes)) =
+            (DistinctSplit::of(first_step)?, choose_readers(&[source]))
+        else {
+            return Ok(None);
+        };
+        let mut estimator = RowEstimator::default();
+        let (input, groups) = (estimator.estimate(raw), estimator.estimate(node).rows);
+        let sources = source.fragments().len() as f64;
+        let sent: f64 = split
+            .arguments
+            .iter()
+            .map(|own| input.rows.min(groups * input.distinct_of(own) * sources))
+            .sum();
+        let gains = sent >= self.rows_min.max(groups * sources * GAIN_MIN)
+            && sent * sources * join::SENDING_COST >= input.rows;
+        if !gains && self.rows_min > 0.0 {
+            return Ok(None);
+        }
+        let values = split.group_values(raw)?;
+        let states = ExchangeExec::over(
+            &source.with_inner(Arc::new(values.clone()), Spread::Any),
+            values.output_group_expr(),
+        );
+        let totals = split.group_totals(Arc::new(final_step(&values, &states)?))?;
+        let readers: Plan = Arc::new(source.over_shares(Arc::new(totals.clone()), &nodes));
+        let totals = final_step(&totals, &readers)?;
+        let local: Plan = Arc::new(totals.clone());
+        let result =
+            split.restore_counts(self.push_aggregate(&local, &totals)?.unwrap_or(local))?;
+        Ok(Some(filter_and_project::push(&result)?.unwrap_or(result)))
     }
 
     fn push_window(&self, node: &Plan) -> Result<Option<Plan>> {
@@ -139,13 +199,43 @@ impl ExchangeChoice {
         Ok(Some(Arc::new(source.over_shares(with_input(node, sorted)?, &nodes))))
     }
 
+    /// Returns true if a join across time is better left to the access node, where the first side tells the scan of the second which
+    /// rows it needs.
+    fn skips_more(&self, [first, second]: [f64; 2], scanned: &RemoteFragmentExec) -> bool {
+        let share = second / scanned.fragments().len() as f64;
+        self.rows_min > 0.0 && first < self.rows_min.max(share / GAIN_MIN)
+    }
+
+    fn push_asof_join(&self, join: &AsofJoinExec) -> Result<Option<Plan>> {
+        let [Some(left), Some(right)] = join.sides.each_ref().map(below_exchange) else {
+            return Ok(None);
+        };
+        let rows @ [first, second] = estimate_rows([left.inner(), right.inner()]);
+        if self.skips_more(rows, right) {
+            return Ok(None);
+        }
+        let joined = |sides| AsofJoinExec::over(sides, join.condition.clone());
+        let copies = second * left.fragments().len() as f64;
+        if second * GAIN_MIN < self.rows_min && copies * GAIN_MIN <= first {
+            let inner = joined([Arc::clone(left.inner()), ExchangeExec::over(right, Vec::new())])?;
+            return Ok(Some(Arc::new(left.with_inner(inner, Spread::Any))));
+        }
+        let keys: (Vec<_>, _) = join.condition.keys.iter().map(|key| join.columns(*key)).unzip();
+        let Some(nodes) = choose_readers(&[left, right]).filter(|_| !keys.0.is_empty()) else {
+            return Ok(None);
+        };
+        let inner = joined([ExchangeExec::over(left, keys.0), ExchangeExec::over(right, keys.1)])?;
+        Ok(Some(Arc::new(left.over_shares(inner, &nodes))))
+    }
+
     fn push_join(&self, node: &Plan) -> Result<Option<Plan>> {
         use JoinType::{Inner, Right, RightAnti, RightSemi};
         let Some((join, left, right)) = join::pushable_sides(node)? else { return Ok(None) };
         let [build, probe] = estimate_rows([left.inner(), right.inner()]);
-        // On the access node, the scans of a join by ranges skip more rows.
+
         let has_range = JoinParts::of(node).is_some_and(|own| own.range(JoinSide::Left).is_some());
-        if build.max(probe) < self.rows_min || has_range {
+        if build.max(probe) < self.rows_min || (has_range && self.skips_more([build, probe], right))
+        {
             return Ok(None);
         }
         if build * GAIN_MIN < self.rows_min {

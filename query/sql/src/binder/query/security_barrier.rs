@@ -22,8 +22,11 @@ const TIME_SHIFTS: [&str; 2] = ["timestamptz_pl_interval", "timestamptz_mi_inter
 /// Most months and days by which the present moves without an overflow.
 const SHIFT_UNITS_MAX: u32 = 10_000;
 
-/// Puts a barrier above a relation.
+/// Puts a barrier above the rows of a relation. Its computed columns stay above it, since a condition would take them along.
 pub(in crate::binder) fn with_barrier(input: Relation) -> Relation {
+    if let Relation::Map { input, add } = input {
+        return Relation::Map { input: Box::new(with_barrier(*input)), add };
+    }
     let fetch = Scalar { kind: ScalarKind::Constant(BARRIER_ROWS.into()), pg_type: PgType::INT8 };
     Relation::Limit(Box::new(Limit {
         input,

@@ -23,6 +23,7 @@ mod ordered_set;
 mod over_frames;
 mod own_function;
 mod plan;
+pub(super) mod promql_steps;
 pub(super) mod range_frame;
 mod range_function;
 mod results;
@@ -41,7 +42,7 @@ use datafusion::{
     logical_expr::{AggregateUDF, Expr, WindowUDF},
 };
 pub(crate) use first_last::first_value::first_value_by;
-use first_last::first_value::first_value_udaf;
+pub use first_last::first_value::first_value_udaf;
 pub use float_sum::sum_floats;
 use over_frames::over_frames;
 use own_function::{OwnFunction, all_definitions};
@@ -105,4 +106,14 @@ pub fn window_functions() -> Vec<Arc<WindowUDF>> {
     let own = || row_offset::functions().map(|function| Arc::new(WindowUDF::from(function)));
     let inner = aggregate_functions().into_iter().map(Into::into).chain(own().map(Into::into));
     all_default_window_functions().into_iter().chain(own()).chain(inner.map(over_ranges)).collect()
+}
+
+/// Returns true if the function with this name in plans keeps only a few values for each group.
+#[must_use]
+pub fn has_small_states(name: &str) -> bool {
+    let has_list = matches!(
+        name,
+        "array_agg" | "pg.collect" | "pg.collect_distinct" | "pg.count_buckets" | "pg.sum_buckets"
+    );
+    !has_list && summaries::SUMMARY_DEFINITIONS.iter().all(|own| own.name != name)
 }

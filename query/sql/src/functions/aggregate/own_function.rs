@@ -29,6 +29,7 @@ use super::{
     histogram::BucketCounts,
     numeric_extreme::NumericExtremes,
     numeric_sum::NumericSums,
+    promql_steps::MergedSteps,
     stored_states::StoredStates,
     summaries::SUMMARY_DEFINITIONS,
 };
@@ -66,7 +67,8 @@ impl AggregateDefinition {
 }
 
 /// The own functions whose results are no summaries.
-static DEFINITIONS: [AggregateDefinition; 21] = [
+static DEFINITIONS: [AggregateDefinition; 22] = [
+    AggregateDefinition::new("pg.promql_merge", 1, |_| Ok(Box::<MergedSteps>::default())),
     AggregateDefinition::new("pg.sum_float4", 1, |types| {
         fold(types, |a: f32, b: f32| {
             checked_float((a + b).into(), [a.into(), b.into()]).map(|()| a + b)

@@ -68,6 +68,7 @@ impl CallPlanner<'_> {
             "first" => self.first_or_last("first"),
             "last" => self.first_or_last("last"),
             "histogram" => self.histogram(),
+            "_promql_merge" => self.own("pg.promql_merge"),
             "stddev" | "stddev_samp" => self.variance("stddev_samp"),
             "variance" | "var_samp" => self.variance("var_samp"),
             "stddev_pop" => self.variance("stddev_pop"),

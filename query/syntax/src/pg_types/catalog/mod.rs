@@ -25,7 +25,7 @@ pub use hypertide_proto::schema::interval_modifier::{
     INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS, interval_range,
 };
 pub(super) use object_names::object_namer;
-pub use polymorphic::{determines_type, is_polymorphic, variadic_element};
+pub use polymorphic::{ANY_ELEMENT, determines_type, is_polymorphic, variadic_element};
 pub use resolve::{resolve_function, resolve_operator};
 
 use super::pg_type::{Oid, PgType};

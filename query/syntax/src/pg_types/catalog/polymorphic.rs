@@ -10,7 +10,8 @@ use crate::{
 };
 
 const ANY_ARRAY: Oid = 2277;
-const ANY_ELEMENT: Oid = 2283;
+/// The type `anyelement`.
+pub const ANY_ELEMENT: Oid = 2283;
 const ANY_NON_ARRAY: Oid = 2776;
 const ANY_ENUM: Oid = 3500;
 const ANY_RANGE: Oid = 3831;

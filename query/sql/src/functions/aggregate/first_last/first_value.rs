@@ -19,7 +19,7 @@ use super::leading_rows::LeadingRows;
 use crate::functions::aggregate::group_states::ManyGroups;
 
 /// Returns the function.
-pub(crate) fn first_value_udaf() -> Arc<AggregateUDF> {
+pub fn first_value_udaf() -> Arc<AggregateUDF> {
     Arc::new(AggregateUDF::from(FirstValue(first_last::first_value_udaf())))
 }
 
