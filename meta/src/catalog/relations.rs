@@ -10,6 +10,7 @@ pub(super) mod alter;
 pub(super) mod compression;
 pub(super) mod constraint_trial;
 mod dependency;
+mod derived_time;
 pub(super) mod dimension;
 pub(super) mod foreign_key;
 pub(super) mod hypertable;

@@ -114,7 +114,7 @@ impl RelationIndexes {
         fitted.definitions.retain(|_, index| {
             index.columns_read().all(|stored| columns.iter().any(|column| column.stored == *stored))
                 && key_named(&index.name).map_or(!index.unique, |key| {
-                    index.unique && (!key.is_total() || index.is_on(&key.columns))
+                    index.unique && (!key.is_total() || index.is_on(&key.columns) || matches!(relation, Relation::Table(table) if index.is_on(table.without_derived_time(&key.columns))))
                 })
         });
         let Self { definitions, comments, hints, .. } = &mut fitted;

@@ -408,6 +408,7 @@ impl Table {
             }
         }
         self.columns.keys.push(Key { columns: stored, ..key.clone() });
+        self.add_derived_time_to_keys(version);
         self.check_keys(version)
     }
 

@@ -139,6 +139,7 @@ impl Catalog {
             chunk_prefix,
             next_chunk: 1,
         });
+        table.add_derived_time_to_keys(self.cluster_version());
         table.check_keys(self.cluster_version())?;
         let empty: Vec<_> = self.chunks_of(id).map(|chunk| chunk.id).collect();
         self.remove_chunks(&empty, step);

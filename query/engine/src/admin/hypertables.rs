@@ -5,3 +5,4 @@ pub(crate) mod create_hypertable;
 pub(super) mod dimension_builders;
 pub(super) mod dimensions;
 mod migrate_data;
+mod time_function;

@@ -1,5 +1,6 @@
 //! Functions that add and remove policies. [`super::jobs`] changes and runs their jobs.
 
+use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{
     Catalog, Command, Outcome, Policy, PolicyKind, Rule, Schedule, Span, Table,
 };
@@ -197,10 +198,19 @@ async fn add(
     form: &ChunkPolicyForm,
 ) -> Result<i64, Error> {
     let table = hypertable(session, frame, arguments, form.table)?;
-    let policy = form.read_policy(|name| match name == form.created {
+    // TimescaleDB accepts this, so the schemas of applications contain it.
+    let lacks_clock = form.kind == PolicyKind::Compression
+        && matches!(arguments.get(form.after), Some(ScalarValue::IntervalMonthDayNano(_)))
+        && find_clock(&frame.snapshot.image.catalog, &table).is_err();
+    let mut policy = form.read_policy(|name| match name == form.created || lacks_clock {
         true => read_span(arguments, name),
         false => read_age(frame, &table, arguments, name),
     })?;
+    if lacks_clock && let Policy::Compression { compress_after: created_before } = policy {
+        let message = format!("an interval on integer time counts as {}", form.created);
+        session.notice("WARNING", "01000", message);
+        policy = Policy::CompressionByCreation { created_before };
+    }
     if form.kind == PolicyKind::Tiering && frame.snapshot.image.catalog.own_archive().is_none() {
         session.notice(
             "WARNING",

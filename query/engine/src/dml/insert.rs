@@ -110,7 +110,12 @@ pub(crate) fn policy_of(
     let named = checked.filter(|(_, key)| match arbiter {
         Arbiter::Any => true,
         Arbiter::Columns(positions) => {
-            key.is_total() && BTreeSet::from_iter(table.columns.key_positions(key)) == *positions
+            let all = table.columns.key_positions(key);
+            let has_first =
+                |count| BTreeSet::from_iter(all.iter().copied().take(count)) == *positions;
+            key.is_total()
+                && (has_first(all.len())
+                    || has_first(table.without_derived_time(&key.columns).len()))
         }
         Arbiter::Constraint(name) => key.is_total() && key.name == constraint_name(table, name),
         Arbiter::Inferred(names) => names.contains(&key.name),

@@ -13,6 +13,7 @@ use super::{
     dimension_builders::{HashBuilder, RangeBuilder, null_argument},
     dimensions::{check_partitions, find_column, warn_of_few_partitions},
     migrate_data::{convert_empty, convert_with_rows},
+    time_function::{add_time_column, read_time_function},
 };
 use crate::{
     Notice, Session,
@@ -145,17 +146,20 @@ async fn create(
     let relation = arguments.text("relation")?.ok_or_else(|| null_argument("relation"))?;
     let (schema, name) = frame.split_regclass(&relation)?;
     let path = &session.search_path();
-    let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
+    let mut table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     let if_not_exists = arguments.flag("if_not_exists")?;
-    if needs_time_function(&table, arguments)? {
-        // Installation scripts convert all their tables in one block, so an error would leave them without any hypertable.
-        let message = format!(
-            "table \"{name}\" stays an ordinary table: a time partitioning function is not supported"
-        );
-        session.notice("WARNING", "0A000", message);
-        return Ok(row(&table, false));
+    let mut derived_time = None;
+    if let Some(call) = read_time_function(&table, arguments)? {
+        if table.hypertable().is_some() {
+            return already(session, &table, if_not_exists);
+        }
+        session.begin_together();
+        derived_time = Some(Box::pin(add_time_column(session, frame, &table, call)).await?);
+        table =
+            find_named(&session.frame().await?.snapshot.image, Some(&table.schema), &name, path)?;
     }
-    let spec = read_spec(session, &table, arguments, distributed)?;
+    let request = read_request(session, &table, arguments, derived_time)?;
+    let spec = read_spec(session, &table, arguments, request, distributed)?;
     if table.hypertable().is_some() {
         return already(session, &table, if_not_exists);
     }
@@ -181,19 +185,6 @@ async fn create(
     warn_of_one_node(session, &made);
     warn_of_few_partitions(session, &made);
     Ok(row(&made, true))
-}
-
-/// Returns true if the call names a function for a column of an ordinary table that cannot be a time dimension by itself.
-fn needs_time_function(table: &Table, arguments: &Arguments) -> Result<bool, Error> {
-    let column = match RangeBuilder::read(arguments)? {
-        Some(range) => range.has_function.then_some(range.column),
-        None if arguments.get("time_partitioning_func").is_some() => {
-            arguments.text("time_column_name")?
-        }
-        None => None,
-    };
-    let Some(column) = column else { return Ok(false) };
-    Ok(table.hypertable().is_none() && !find_column(table, &column)?.column_type.can_be_time())
 }
 
 /// Returns the table in the outcome of a command, and true if the command changed it.
@@ -238,19 +229,18 @@ fn read_spec(
     session: &mut Session,
     table: &Table,
     arguments: &Arguments,
+    request: HypertableRequest,
     distributed: bool,
 ) -> Result<HypertableSpec, Error> {
-    for name in ["partitioning_func", "time_partitioning_func"] {
-        if arguments.get(name).is_some() {
-            return Err(Error::unsupported(format_args!("the argument {name}")));
-        }
+    if arguments.get("partitioning_func").is_some() {
+        return Err(Error::unsupported("the argument partitioning_func"));
     }
     for name in ["chunk_target_size", "chunk_sizing_func"] {
         if arguments.get(name).is_some() {
             warn_of_ignored(session, name, "only the interval determines the size of chunks");
         }
     }
-    let mut spec = read_request(session, table, arguments)?.into_spec(session, table)?;
+    let mut spec = request.into_spec(session, table)?;
     if let Some(factor) = arguments.int("replication_factor")? {
         spec.replication_factor = check_factor(Some(factor))?;
     }
@@ -271,18 +261,19 @@ fn read_request(
     session: &mut Session,
     table: &Table,
     arguments: &Arguments,
+    derived_time: Option<String>,
 ) -> Result<HypertableRequest, Error> {
     let mut interval = arguments.get("chunk_time_interval").cloned();
     let time_column = if let Some(range) = RangeBuilder::read(arguments)? {
-        if range.has_function {
+        if range.function.is_some() && derived_time.is_none() {
             warn_of_ignored(session, "partition_func", "the column itself partitions the table");
         }
         if range.interval.is_some() && interval.is_some() {
             warn_of_ignored(session, "chunk_time_interval", "by_range has an interval");
         }
         interval = range.interval.or(interval);
-        range.column
-    } else if let Some(column) = arguments.text("time_column_name")? {
+        derived_time.unwrap_or(range.column)
+    } else if let Some(column) = derived_time.or(arguments.text("time_column_name")?) {
         if interval.is_none() && find_column(table, &column)?.column_type.integer() {
             return Err(Error::of("22023", "integer dimensions require an explicit interval"));
         }

@@ -27,7 +27,7 @@ const BY_HASH: &[FunctionParameter] = &[
 pub(super) struct RangeBuilder {
     pub(super) column: String,
     pub(super) interval: Option<ScalarValue>,
-    pub(super) has_function: bool,
+    pub(super) function: Option<String>,
 }
 
 /// The arguments of `by_hash`.
@@ -42,11 +42,11 @@ impl RangeBuilder {
     pub(super) fn read(call: &Arguments) -> Result<Option<Self>, Error> {
         let arguments = call.of_builder(BY_RANGE);
         let interval = arguments.get("by_range.partition_interval").cloned();
-        let has_function = arguments.get("by_range.partition_func").is_some();
+        let function = arguments.get("by_range.partition_func").map(ToString::to_string);
         Ok(read_column(&arguments, "by_range.column_name")?.map(|column| Self {
             column,
             interval,
-            has_function,
+            function,
         }))
     }
 }

@@ -148,7 +148,7 @@ fn find_check(frame: &Frame, name: &str) -> Result<Option<TableId>, Error> {
 }
 
 /// Finds a routine with inputs of these types, by its name or OID. The current role must be allowed to execute it.
-pub(super) fn find_routine(
+pub(in crate::admin) fn find_routine(
     frame: &Frame,
     text: &str,
     inputs: &[(PgType, &str)],

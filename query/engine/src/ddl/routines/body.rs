@@ -98,15 +98,10 @@ pub(super) async fn define_body(
         && definition.aggregate.is_none()
         && (definition.has_standard_body || session.settings.on("check_function_bodies"))
     {
-        if definition.has_standard_body {
-            let statements = bind_statements(&frame.for_definition(), routine).await?;
-            Arc::make_mut(&mut routine.definition).body =
-                join_statements(&definition, &statements)?;
-        }
         let checked = Box::pin(check_body(session, frame, routine)).await;
         checked.or_else(|error| warn_of_unsupported(session, routine, error))?;
     }
-    if definition.has_standard_body {
+    if routine.definition.has_standard_body {
         routine.sources.extend(find_sources(&frame.snapshot.image.catalog, &routine.definition)?);
         for sql in body_statements(&routine.definition)? {
             add_sequences(frame, &one_statement(&sql)?, &mut routine.sources);
@@ -115,11 +110,24 @@ pub(super) async fn define_body(
     Ok(())
 }
 
-async fn check_body(session: &mut Session, frame: &Frame, routine: &Routine) -> Result<(), Error> {
+async fn check_body(
+    session: &mut Session,
+    frame: &Frame,
+    routine: &mut Routine,
+) -> Result<(), Error> {
     if routine.definition.language == RoutineLanguage::PlPgSql {
         return session.validate_routine(&RoutineCode::of_routine(frame, routine)?).await;
     }
-    if !routine.definition.has_standard_body {
+    if routine.definition.has_standard_body {
+        let statements = bind_statements(&frame.for_definition(), routine).await;
+        let definition = Arc::make_mut(&mut routine.definition);
+        if statements.is_err() {
+            // If the error becomes a warning, each call binds the body.
+            definition.body = body_statements(definition)?.join(";\n");
+            definition.has_standard_body = false;
+        }
+        definition.body = join_statements(definition, &statements?)?;
+    } else {
         bind_statements(frame, routine).await?;
     }
     session.validate_sql_routine(&RoutineCode::of_routine(frame, routine)?).await
@@ -173,10 +181,13 @@ async fn check_statements(frame: &Frame, routine: &Routine) -> Result<Vec<String
             Statement::Change(change) => *change.tree,
             Statement::Unsupported(error) => return Err((*error).into()),
             other if definition.has_standard_body => {
-                return Err(Error::unsupported(format_args!(
-                    "{} in an unquoted function body",
-                    other.properties().tag
-                )));
+                return Err(Error::of(
+                    "0A000",
+                    format_args!(
+                        "{} in an unquoted function body is not supported",
+                        other.properties().tag
+                    ),
+                ));
             }
             _ => continue,
         };
@@ -185,8 +196,9 @@ async fn check_statements(frame: &Frame, routine: &Routine) -> Result<Vec<String
             || !call::take(&mut tree)?.is_empty()
         {
             if definition.has_standard_body {
-                return Err(Error::unsupported(
-                    "an administrative function in an unquoted function body",
+                return Err(Error::of(
+                    "0A000",
+                    "an administrative function in an unquoted function body is not supported",
                 )
                 .with_hint("Write the body after AS."));
             }
