@@ -7,7 +7,7 @@ use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage};
 use crate::cluster::{Cluster, LIMIT, connect_to, text};
 
 /// Returns the first values of all rows, or the SQLSTATE.
-async fn answer(client: &Client, sql: &str) -> String {
+pub(crate) async fn answer(client: &Client, sql: &str) -> String {
     match client.simple_query(sql).await {
         Ok(messages) => {
             let values = messages.iter().filter_map(|own| {
@@ -98,7 +98,8 @@ async fn notifications_arrive_in_the_order_of_their_commits() {
     for _ in 0..6 {
         execute(&second, &flood(500)).await;
     }
-    assert_eq!(answer(&stuck.0, "COMMIT").await, "54000");
+    execute(&stuck.0, "COMMIT").await;
+    assert!(stuck.0.simple_query("SELECT").await.is_err());
     execute(&second, "SELECT pg_notify('c', 'end')").await;
     assert_eq!(listener.read_to_end().await, "");
 
@@ -126,6 +127,8 @@ async fn a_tenant_sees_only_its_rows_of_a_hypertable() {
     execute(&admin, "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), count(*) FROM m GROUP BY 1").await;
     execute(&admin, "ALTER TABLE m SET (timescaledb.compress); SELECT compress_chunk(c) FROM show_chunks('m') c").await;
     assert_eq!(answer(&admin, "SELECT count FROM daily; RESET ROLE").await, "800");
+    execute(&admin, "CREATE TABLE members AS SELECT 1::numeric AS id; CREATE VIEW own WITH (security_barrier) AS
+        SELECT s::int AS n FROM m WHERE tenant IN (SELECT id FROM members); GRANT SELECT ON own TO app").await;
     execute(&tenant, "SET ROLE app; SET app.tenant = 1").await;
     let chunks = answer(
         &admin,
@@ -135,6 +138,8 @@ async fn a_tenant_sees_only_its_rows_of_a_hypertable() {
     for sql in [
         "SELECT count(*) FROM m GROUP BY time_bucket('1 day', time)",
         "SELECT sum(s::int) FROM m",
+        "SELECT count(*) FROM own WHERE n = 1",
+        "SELECT count(*) FROM own WHERE n = abs(-1)",
         "SELECT count(*) FROM m WHERE s::int = 1",
         &format!("SELECT count(*) FROM ({chunks}) q"),
     ] {
@@ -148,6 +153,12 @@ async fn a_tenant_sees_only_its_rows_of_a_hypertable() {
             && plan.split_once("fragment:").unwrap().1.contains("Aggregate"),
         "{plan}"
     );
+    let plan = answer(
+        &tenant,
+        "EXPLAIN SELECT * FROM m WHERE time < date '2025-01-08' - 7 AND s::int = 1",
+    )
+    .await;
+    assert!(!plan.contains("chunks read=1"), "{plan}");
     for (row, is_allowed) in [("2026-01-01\t1\t1\n", true), ("2026-01-01\t2\t1\n", false)] {
         let mut copy = Box::pin(tenant.copy_in("COPY m FROM STDIN").await.unwrap());
         copy.send(row.as_bytes()).await.unwrap();
@@ -164,6 +175,14 @@ async fn a_tenant_sees_only_its_rows_of_a_hypertable() {
     assert!(text(&flight.stdout).ends_with("101\n"), "{flight:?}");
     execute(&tenant, "DELETE FROM m").await;
     assert_eq!(answer(&admin, "SELECT count(*) FROM m").await, "700");
+
+    let backup = cluster.dir().join("backup").display().to_string();
+    assert!(cluster.run(&["backup", "create", "--table", "m", "--to", &backup]).status.success());
+    execute(&admin, "DROP TABLE m CASCADE").await;
+    let restored = cluster.run(&["backup", "restore", "--from", &backup]);
+    let security =
+        "SELECT (polname, relforcerowsecurity) FROM pg_policy JOIN pg_class c ON c.oid = polrelid";
+    assert_eq!(answer(&admin, security).await, "(p,t)", "{restored:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,15 +197,18 @@ async fn the_log_has_definitions_errors_and_slow_statements_without_passwords() 
         ("ALTER ROLLE r 'sesame'", "42601"),
         ("SELECT 'sesame'::int", "22P02"),
         ("TABLE missing", "42P01"),
+        ("CREATE TABLE t (); SET log_statement = mod", ""),
         ("SET log_min_duration_statement = 0; SELECT length('sesame') + 1", "7"),
         ("SET ROLE r; SET log_statement = none", "42501"),
     ] {
         assert_eq!(answer(&client, sql).await, outcome, "{sql}");
     }
+    execute(&client, "RESET ROLE; EXPLAIN ANALYZE DELETE FROM t").await;
     let log = cluster.log_of("a1");
     for (title, part) in [
         (": statement", "CREATE DATABASE d"),
         ("failed statement", "42P01"),
+        (": statement", "DELETE FROM t"),
         ("slow statement", "SELECT length('?') + 1"),
     ] {
         let start = format!("{title} role=\"hypertide\" database=\"hypertide\" client=127.");

@@ -373,3 +373,20 @@ async fn a_restore_reads_every_quote_and_leaves_other_views_and_sequences_alone(
         .expect("a row");
     assert_eq!((row.get(0), row.get(1), row.get(2)), ("it's", 2, 10_i64));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_function_of_a_generated_column_stops_no_restore() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let sql = "CREATE FUNCTION f(n int) RETURNS int IMMUTABLE RETURN n;
+        CREATE TABLE t (n int, g int GENERATED ALWAYS AS (f(n)) STORED); INSERT INTO t VALUES (1), (-2);
+        CREATE OR REPLACE FUNCTION f(n int) RETURNS int IMMUTABLE RETURN abs(n)";
+    client.batch_execute(sql).await.unwrap();
+    let backup = cluster.dir().join("backup").display().to_string();
+    assert!(cluster.run(&["backup", "create", "--to", &backup]).status.success());
+    client.batch_execute("DROP TABLE t; DROP FUNCTION f").await.unwrap();
+    let restored = cluster.run(&["backup", "restore", "--from", &backup]);
+    assert!(restored.status.success(), "{restored:?}");
+    let row = client.query_one("SELECT t.g, r.g FROM t, t_rejected r", &[]).await.unwrap();
+    assert_eq!([row.get::<_, i32>(0), row.get(1)], [1, -2]);
+}

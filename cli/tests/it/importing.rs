@@ -177,7 +177,7 @@ async fn retention_between_runs_keeps_the_buckets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_of_release_0_4_continues() {
+async fn an_import_of_release_0_3_continues() {
     play_runs("older_release").await;
 }
 

@@ -4,7 +4,14 @@ use std::{fmt::Write as _, path::PathBuf, sync::Arc, time::Instant};
 
 use anyhow::Context;
 use hypertide_client::format::count;
-use hypertide_sql::quoting::qualified;
+use hypertide_sql::{
+    parser::{
+        Statement,
+        definition::object::{ObjectStatement, policy::PolicyAction},
+        parse, table_name,
+    },
+    quoting::{qualified, quote_identifier},
+};
 use indicatif::HumanBytes;
 
 use super::{
@@ -100,7 +107,8 @@ async fn save_tables(
     let tables = snapshot.tables(&args.table).await?;
     let mut others = snapshot.other_definitions().await?;
     if !args.table.is_empty() {
-        others = foreign_keys_among(&tables, others);
+        let security = row_security_of(&tables, &others);
+        others = [foreign_keys_among(&tables, others), security].concat();
     }
     let (text, statements_before_rows) = schema_text(snapshot, &tables, &others);
     let file = draft.write_schema(&text)?;
@@ -148,6 +156,31 @@ fn foreign_keys_among(tables: &[Table], mut statements: Vec<String>) -> Vec<Stri
         say!("left out, since the backup lacks the referenced table: {statement}");
     }
     kept
+}
+
+/// Returns those of the server's statements that give the tables their policies. Permissive ones follow the others, so that a restore
+/// which fails for a missing role or function shows no further rows.
+fn row_security_of(tables: &[Table], statements: &[String]) -> Vec<String> {
+    let rank = |text: &str| {
+        if tables.iter().any(|own| {
+            text == format!(
+                "ALTER TABLE {}.{} FORCE ROW LEVEL SECURITY",
+                quote_identifier(&own.schema),
+                quote_identifier(&own.name)
+            )
+        }) {
+            return Some(2);
+        }
+        let Ok(Statement::Object(object)) = parse(text, |_| false) else { return None };
+        let ObjectStatement::Policy(policy) = *object else { return None };
+        let (schema, name) = table_name(&policy.table).ok()?;
+        let is_chosen =
+            tables.iter().any(|own| Some(&own.schema) == schema.as_ref() && own.name == name);
+        is_chosen.then_some(u8::from(!matches!(policy.action, PolicyAction::Create(_, false, _))))
+    };
+    let mut kept = Vec::from_iter(statements.iter().filter_map(|text| Some((rank(text)?, text))));
+    kept.sort_by_key(|own| own.0);
+    kept.into_iter().map(|own| own.1.clone()).collect()
 }
 
 /// Returns the text of `schema.sql`, and the number of its statements that run before the rows are loaded.

@@ -41,8 +41,8 @@ const BATCHES_AHEAD: usize = 2;
 const BATCH_BYTES_MAX: usize = 16 << 20;
 /// SQLSTATE of an ingest that has not the announced number of rows.
 const ROWS_MISSING: &str = "22000";
-/// Class of the SQLSTATEs of violated constraints.
-const CONSTRAINT_VIOLATION: &str = "23";
+/// Starts of the SQLSTATEs of violated constraints, and of a generated column whose function now gives another value.
+const REFUSALS: [&str; 2] = ["23", "428C9"];
 /// SQLSTATE of a write id that was used for other rows.
 const WRITE_ID_REUSED: &str = "22023";
 
@@ -222,7 +222,9 @@ impl Loader {
             let Err(Failure { error, repeated }) = self.send(statement).await else {
                 return Ok(Effect::Loaded);
             };
-            if !sqlstate(&error).is_some_and(|state| state.starts_with(CONSTRAINT_VIOLATION)) {
+            if !sqlstate(&error)
+                .is_some_and(|state| REFUSALS.iter().any(|own| state.starts_with(own)))
+            {
                 return Err(error);
             }
             if let Some(column) = forbidden_null(&error)

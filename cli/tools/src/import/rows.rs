@@ -360,7 +360,7 @@ impl<'a> RowCopier<'a> {
             && (self.args.precopy || pieces.iter().any(|piece| piece.compared.is_some()))
         {
             say!(
-                "at the target: each run reads all rows back, unless its role has pg_monitor and its release is later than 0.4"
+                "at the target: each run reads all rows back, unless its role has pg_monitor and its release is later than 0.3"
             );
         } else if pieces.iter().any(|piece| piece.compared.is_some()) {
             say!(

@@ -182,11 +182,14 @@ impl Session {
             return Ok(found);
         }
         let image = self.engine.catalog.image();
-        let unread =
-            image.catalog.notifications_after(self.listener.position).ok_or_else(|| {
+        let unread = image
+            .catalog
+            .notifications_after(self.listener.position)
+            .ok_or_else(|| {
                 Error::of("54000", "terminating connection because it has missed notifications")
                     .with_hint("A listener must read its connection and end its transactions.")
-            })?;
+            })
+            .inspect_err(|error| self.log_error(error))?;
         let database = self.engine.scope().database;
         for (position, sent) in unread {
             self.listener.position = *position;

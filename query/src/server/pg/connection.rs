@@ -378,8 +378,9 @@ impl Connection {
         }
         self.session.note_rest();
         self.report_settings()?;
-        self.send_notifications()?;
-        self.writer.ready(status)
+        // A listener that has fallen behind must not take its end for the failure of its COMMIT.
+        let sent = self.send_notifications();
+        self.writer.ready(status).and(sent)
     }
 }
 

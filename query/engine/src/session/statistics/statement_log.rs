@@ -32,6 +32,8 @@ impl Session {
             Some("none") => false,
             _ if properties.rights == CheckedAt::Command => true,
             _ if self.routines.scope.is_some() => false,
+            // EXPLAIN ANALYZE has been logged with the same text.
+            _ if self.current.explained.is_some() => false,
             Some("mod") => matches!(properties.effect, StatementEffect::Writes(_)),
             level => level == Some("all"),
         };
