@@ -25,6 +25,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   soak     memory of each node during ten minutes of single rows
   large    peak memory of each node for a COPY of 5 GB and UPDATEs of 10 million rows
   archive  lag, cost and size of the archive, reads of cold chunks, and the rate of a restore
+  collectors  line protocol, remote write and PromQL
 
 `scripts/bench.sh PART --help` lists the options of a part; `all` takes --baseline, --alone and --page.
 HYPERTIDE_BIN names a binary to measure instead of building one.
@@ -34,7 +35,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | ageing | archive | everyday | history | keys | large | rtabench | scale | soak | tpcb) programs=("$1") && shift ;;
+loads | ingest | ageing | archive | collectors | everyday | history | keys | large | rtabench | scale | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

@@ -1,5 +1,6 @@
-//! The HTTP port of a node: health, metrics, and on an access node the web console.
+//! The HTTP port of a node: health, metrics, and on an access node the web console and the endpoints for collectors.
 
+pub(crate) mod collectors;
 mod connections;
 pub(crate) mod console;
 mod origin;
@@ -82,7 +83,7 @@ pub(crate) type ReadGauges = Arc<dyn Fn() -> String + Send + Sync>;
 pub(crate) struct HttpContent {
     pub(crate) health: Arc<Health>,
     pub(crate) gauges: ReadGauges,
-    /// Routes of the console; a data node has none.
+    /// Routes of the console and for collectors; a data node has none.
     pub(crate) console: Router,
 }
 
@@ -128,7 +129,12 @@ async fn drain_histograms(metrics: PrometheusHandle) -> Infallible {
 async fn answer_health(State(health): State<Arc<Health>>) -> (StatusCode, Json<Value>) {
     let ready = health.ready().await;
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(json!({ "name": health.name, "role": health.role, "ready": ready })))
+    // Clients of InfluxDB read this word.
+    let word = if ready { "pass" } else { "fail" };
+    (
+        status,
+        Json(json!({ "status": word, "name": health.name, "role": health.role, "ready": ready })),
+    )
 }
 
 /// Returns the metrics recorder of the process, which the nodes of `hypertide dev` share.

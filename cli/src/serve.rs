@@ -31,7 +31,7 @@ use hypertide_proto::{
 };
 use hypertide_query::{
     Engine, EngineConfig, FragmentService,
-    server::{Console, refuse_pg, serve_flight, serve_pg},
+    server::{CollectorEndpoints, Console, refuse_pg, serve_flight, serve_pg},
 };
 use hypertide_storage::{DataNode, NodeConfig, StoreConfig};
 use tokio::{
@@ -47,7 +47,11 @@ use crate::{
     gauges,
     guard::{guarded, know_removed},
     http,
-    http::{Health, HttpContent, Probe, ReadGauges, console::ConsoleSite},
+    http::{
+        Health, HttpContent, Probe, ReadGauges,
+        collectors::{ReadyEndpoints, with_collectors},
+        console::ConsoleSite,
+    },
     relay::relaying,
 };
 
@@ -195,8 +199,10 @@ impl BoundAccess {
             })
         };
         let advertised = listen::split(&endpoint.http)?.0.to_owned();
-        let site = ConsoleSite::new([vec![advertised], settings.console_hosts.clone()].concat());
-        let state = HttpContent { health: Arc::clone(&health), gauges, console: site.routes() };
+        let hosts = [vec![advertised], settings.console_hosts.clone()].concat();
+        let (site, collectors) = (ConsoleSite::new(hosts.clone()), ReadyEndpoints::default());
+        let console = with_collectors(site.routes(), Arc::clone(&collectors), hosts.into());
+        let state = HttpContent { health: Arc::clone(&health), gauges, console };
         let routes = relaying(node.routes(), &node, &channels);
         let mut servers = Servers::start((rpc, routes), (http, state), identity.as_ref());
         servers.keep_certificate(identity.as_ref(), &endpoint, None);
@@ -219,8 +225,9 @@ impl BoundAccess {
             };
             let catalog = Arc::clone(&node);
             let engine = Engine::new(catalog, channels, config).context("start the SQL engine")?;
-            let console = Console::new(&engine, &node, identity.clone());
-            let console = site.open(console);
+            let console = site.open(Console::new(&engine, &node, identity.clone()));
+            let endpoints = CollectorEndpoints::new(&engine, identity.as_ref());
+            collectors.set(Arc::downgrade(&endpoints)).expect("a node becomes ready once");
             health.set_probe(reaches_majority(&node));
             health.set_ready(true);
             tracing::info!(
@@ -231,7 +238,7 @@ impl BoundAccess {
             );
             served(&endpoint);
             tokio::select! {
-                served = serve_clients((pg, flight), &engine, identity.as_ref(), &shutdown) => served,
+                served = serve_clients((pg, flight), &engine, endpoints, identity.as_ref(), &shutdown) => served,
                 never = hypertide_query::schedule_jobs(&engine, &node) => match never {},
                 never = console.record_history() => match never {},
             }
@@ -249,12 +256,13 @@ impl BoundAccess {
 async fn serve_clients(
     (pg, flight): (TcpListener, TcpListener),
     engine: &Arc<Engine>,
+    collectors: Arc<CollectorEndpoints>,
     identity: Option<&Arc<Identity>>,
     shutdown: &watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let pg = serve_pg(pg, Arc::clone(engine), identity.cloned(), shutdown.clone());
     let pg = async { pg.await.context("serve PostgreSQL") };
-    let flight = serve_flight(flight, Arc::clone(engine), identity.cloned(), shutdown.clone());
+    let flight = serve_flight(flight, collectors, identity.cloned(), shutdown.clone());
     let flight = async { flight.await.context("serve Flight SQL") };
     tokio::try_join!(pg, flight).map(drop)
 }

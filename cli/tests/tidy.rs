@@ -13,8 +13,10 @@ use std::{
 const FILE_LINES_MAX: usize = 800;
 
 /// Crates of the workspace, each with those that it must not depend on although Cargo would allow it. `*` stands for all but `proto` and `archive`.
-const CRATES: [(&str, &[&str]); 18] = [
+const CRATES: [(&str, &[&str]); 20] = [
     ("proto", &["*"]),
+    ("query/ingest", &["*"]),
+    ("query/promql", &["*"]),
     ("meta", &["*"]),
     ("storage", &["*"]),
     ("storage/archive", &["*"]),
@@ -38,8 +40,8 @@ const CRATES: [(&str, &[&str]); 18] = [
 const DOORS: [(&str, &[&str]); 15] = [
     ("openraft", &["meta"]),
     ("redb", &["meta", "storage"]),
-    // For the files of chunks and the files of a backup.
-    ("zstd", &["storage", "cli/tools"]),
+    // For the files of chunks and the files of a backup, and the bodies of collectors.
+    ("zstd", &["storage", "cli/tools", "query/ingest"]),
     ("datafusion", &["query"]),
     ("datafusion-proto", &["query/distributed", "query/planner"]),
     ("pgwire", &["query"]),
@@ -90,7 +92,9 @@ const FOLDER_ORDERS: [(&str, &[&str]); 5] = [
 ];
 
 /// Files whose functions depend only on their input; a directory ends with `/`.
-const PURE: [&str; 18] = [
+const PURE: [&str; 20] = [
+    "query/ingest/src/",
+    "query/promql/src/",
     "proto/src/",
     "meta/src/catalog/",
     "meta/src/placement.rs",

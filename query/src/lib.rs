@@ -8,6 +8,9 @@
 //!
 //! Each layer is a crate in a folder beside `src`; `docs/internals/architecture.md` lists them.
 
+// The futures of sessions nest deeply.
+#![recursion_limit = "256"]
+
 pub mod server;
 #[cfg(test)]
 #[expect(dead_code, reason = "the tests of the engine use the rest")]

@@ -4,6 +4,7 @@ import { login, request } from '../api.js';
 import { Completion } from '../completion.js';
 import { badge, button, errorBox, html, update } from '../dom.js';
 import { createEditor } from '../editor.js';
+import { LANGUAGES, runPromql } from '../promql.js';
 import { statementResult } from '../result.js';
 import { SchemaTree } from '../schema_tree.js';
 
@@ -17,16 +18,18 @@ const editor = createEditor(saveDraft);
 const tree = new SchemaTree(editor.insert);
 const completion = new Completion(editor, () => tree.tables);
 const runButton = button('Run', run, { class: 'primary' });
-const cancelButton = button('Cancel', () => request('cancel').catch(showError), { disabled: true });
+const cancelButton = button('Cancel', () => (promqlRun ? promqlRun.abort() : request('cancel').catch(showError)), { disabled: true });
+const language = html('select', { 'aria-label': 'Language' }, LANGUAGES.map(([name, value]) => html('option', { value: `${value}` }, name)));
 const state = html('div', { role: 'status' });
 const output = html('div.stack');
 const workspace = html('div.stack', { onkeydown: press },
   html('section.card', editor.element, html('footer',
-    html('div.row', runButton, cancelButton, state),
+    html('div.row', runButton, cancelButton, language, state),
     html('span', html('kbd', 'Tab'), ' completes · ', html('kbd', 'Ctrl'), ' + ', html('kbd', 'Enter'), ' runs the selection, or all'))),
   output);
 const page = html('div.workbench', workspace, tree.element, completion.element);
 let isInTransaction = false;
+let promqlRun = null;
 
 function saveDraft(text) {
   // Browsers write this storage to their disk.
@@ -58,11 +61,26 @@ function setRunning(isRunning) {
   output.classList.toggle('stale', isRunning);
 }
 
+async function showPromql(text) {
+  promqlRun = new AbortController();
+  try {
+    output.replaceChildren(html('div.stack', statementResult(await runPromql(text, Number(language.value), promqlRun.signal))));
+  } catch (error) {
+    showError(promqlRun.signal.aborted ? { message: 'The query was cancelled.' } : error);
+  }
+  promqlRun = null;
+  setRunning(false);
+}
+
 async function run() {
   const { value, selectionStart: start, selectionEnd: end } = editor.area;
   const selection = value.slice(start, end);
   editor.area.focus();
   setRunning(true);
+  if (language.value) {
+    await showPromql(selection || value);
+    return;
+  }
   update(state, badge('running', 'info'));
   try {
     const { statements, error, transaction } = await request('run', { sql: selection || value });
@@ -84,6 +102,7 @@ async function run() {
 export function openInEditor(sql) {
   const draft = editor.area.value === EXAMPLE ? '' : editor.area.value.trimEnd();
   const before = draft && `${draft}\n\n`;
+  language.value = '';
   editor.setText(before + sql);
   editor.area.setSelectionRange(before.length, editor.area.value.length);
   location.hash = 'sql';

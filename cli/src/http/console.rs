@@ -49,7 +49,7 @@ const FILES: &[(&str, &str, &str)] = console_files! {
     "text/javascript; charset=utf-8": [
         "api.js", "attention.js", "chart.js", "chunk_map.js", "csv.js", "dom.js", "editor.js", "format.js", "main.js",
         "monitor.js", "result.js", "series.js", "completion.js", "databases.js", "plan_dialog.js", "schema_tree.js",
-        "pages/history.js", "pages/statements.js",
+        "promql.js", "pages/history.js", "pages/statements.js",
         "pages/activity.js", "pages/chunks.js", "pages/jobs.js", "pages/login.js", "pages/overview.js", "pages/sql.js"
     ],
 };

@@ -29,7 +29,7 @@ pub(super) fn check_origin(
         .ok_or("only the pages of the console may use it: Origin differs from Host\n")
 }
 
-fn is_own(authority: &str, hosts: &[String]) -> bool {
+pub(super) fn is_own(authority: &str, hosts: &[String]) -> bool {
     authority.parse::<Authority>().is_ok_and(|authority| {
         let host = authority.host();
         host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()

@@ -8,6 +8,7 @@ mod archive;
 mod backup;
 mod changes;
 mod cluster;
+mod collectors;
 mod compression;
 mod concurrent_sessions;
 mod connecting;

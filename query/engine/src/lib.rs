@@ -27,6 +27,6 @@ mod tests;
 mod triggers;
 
 pub use admin::jobs::runner::schedule_jobs;
-pub use dml::copy::from::CopyIn;
+pub use dml::{copy::from::CopyIn, insert_sink::ExistingKeys};
 pub use session::{Engine, EngineConfig, Notice, Prepared, Session};
 pub use statements::{CopyLines, CopyOut, ParquetPiece, Reply};

@@ -23,6 +23,9 @@ const DEADLOCKS: &str = "hypertide_deadlocks_total";
 const JOB_FAILURES: &str = "hypertide_job_failures_total";
 const EXCHANGES: &str = "hypertide_exchanges_total";
 const QUEUED_QUERIES: &str = "hypertide_queued_queries_total";
+const INGEST_REQUESTS: &str = "hypertide_ingest_requests_total";
+const INGEST_COMMITS: &str = "hypertide_ingest_commits_total";
+const INGEST_POINTS: &str = "hypertide_ingest_points_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
 const FRAGMENT_ROWS: &str = "hypertide_fragment_rows_total";
@@ -55,6 +58,9 @@ pub fn describe_metrics() {
     describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
     describe_counter!(EXCHANGES, "Exchanges of rows between data nodes, by outcome");
     describe_counter!(QUEUED_QUERIES, "Large queries that had to wait for memory");
+    describe_counter!(INGEST_REQUESTS, "Write requests of collectors, by HTTP status");
+    describe_counter!(INGEST_COMMITS, "Groups in which the requests of collectors were committed");
+    describe_counter!(INGEST_POINTS, "Points from collectors, by outcome");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
     describe_counter!(FRAGMENT_ROWS, "Rows returned by fragments");
@@ -65,6 +71,9 @@ pub fn describe_metrics() {
 pub fn register_statement_outcomes() {
     counter!(JOB_FAILURES).increment(0);
     counter!(DEADLOCKS).increment(0);
+    counter!(INGEST_REQUESTS, "status" => "503").increment(0);
+    counter!(INGEST_COMMITS).increment(0);
+    points_ingested("refused", 0);
     counter!(QUEUED_QUERIES).increment(0);
     counter!(EXCHANGES, "outcome" => "failed").increment(0);
     gauge!(LOCK_WAITERS).increment(0);
@@ -139,6 +148,21 @@ pub fn deadlock_ended() {
 /// Records a failed run of a job.
 pub fn job_failed() {
     counter!(JOB_FAILURES).increment(1);
+}
+
+/// Records the answer to a write request of a collector.
+pub fn ingest_answered(status: u16) {
+    counter!(INGEST_REQUESTS, "status" => status.to_string()).increment(1);
+}
+
+/// Records the commit of a group of such requests.
+pub fn ingest_committed() {
+    counter!(INGEST_COMMITS).increment(1);
+}
+
+/// Records points that are `written`, `repeated`, `refused`, or `doubtful` after a temporary failure.
+pub fn points_ingested(outcome: &'static str, points: u64) {
+    counter!(INGEST_POINTS, "outcome" => outcome).increment(points);
 }
 
 /// Records an exchange that succeeded.

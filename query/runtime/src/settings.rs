@@ -39,6 +39,8 @@ pub const REPLICATION_ROLE: &str = "session_replication_role";
 /// Settings that choose the statements for the log, by kind and by time.
 pub const LOG_STATEMENT: &str = "log_statement";
 pub const LOG_DURATION: &str = "log_min_duration_statement";
+/// Start of the settings that limit the requests of collectors.
+pub const INGEST_LIMIT_PREFIX: &str = "hypertide.ingest_max_";
 /// Setting with the replication factor of new hypertables. Until a client sets it, it shows the default of the cluster.
 pub const DEFAULT_FACTOR: &str = "timescaledb.hypertable_replication_factor_default";
 

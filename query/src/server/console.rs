@@ -20,6 +20,7 @@ use chrono::Utc;
 use futures::future::BoxFuture;
 use hypertide_engine::Engine;
 use hypertide_meta::MetaNode;
+use hypertide_promql::StepRange;
 use hypertide_proto::tls::{Caller, Identity};
 use hypertide_runtime::{Error, access::Rights};
 use hypertide_write::writer::blocking;
@@ -27,13 +28,19 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::script::ScriptSession;
 use self::{
     browser_logins::{BrowserLogin, BrowserLogins, lock},
     chunk_map::MapWindow,
     editor_session::EditorSession,
     load_history::{ClusterLoad, HistorySpan, LoadHistory},
-    script::{Script, ScriptSession},
+    script::Script,
 };
+use super::promql::{LOOKBACK_MS, PromqlRequest, QUERY_TIMEOUT, promql_error};
+
+/// Steps and series of a PromQL query in the editor.
+const PROMQL_STEPS: i64 = 240;
+const PROMQL_SERIES_MAX: usize = 400;
 
 /// The console of an access node.
 #[derive(Debug)]
@@ -74,6 +81,11 @@ enum ConsoleRequest {
     /// Runs statements in the session of the editor, which lasts.
     Run {
         sql: String,
+    },
+    /// Runs PromQL over so many seconds before now.
+    Promql {
+        query: String,
+        seconds: u32,
     },
     /// Cancels the statement of the editor.
     Cancel {},
@@ -188,6 +200,10 @@ impl Console {
                 let editor = login()?.open_editor(&self.engine, caller)?;
                 return editor.run(Script::Statements(sql)).await;
             }
+            ConsoleRequest::Promql { query, seconds } => {
+                let session = login()?.open_session(&self.engine, caller)?;
+                return run_promql(session, query, i64::from(seconds) * 1000).await;
+            }
             ConsoleRequest::Cancel {} => json!({ "cancelled": login()?.cancel_editor() }),
             ConsoleRequest::Plan { sql, role, database } => {
                 let login = login()?;
@@ -223,4 +239,19 @@ async fn run_and_close(session: ScriptSession, script: Script) -> Result<String,
     let answer = editor.run(script).await;
     editor.close().await;
     answer
+}
+
+async fn run_promql(session: ScriptSession, text: String, span_ms: i64) -> Result<String, Error> {
+    let now = Utc::now().timestamp_millis();
+    let steps = match span_ms {
+        0 => StepRange::instant(now),
+        _ => StepRange::range(now - span_ms, now, span_ms / PROMQL_STEPS).map_err(promql_error)?,
+    };
+    let request =
+        PromqlRequest { text, steps, lookback_ms: LOOKBACK_MS, limit: Some(PROMQL_SERIES_MAX) };
+    let threads = Arc::clone(&session.session.engine().sessions);
+    threads
+        .run(Box::pin(request.run(session, QUERY_TIMEOUT)))
+        .await
+        .map_err(|error| Error::of("57P01", error))?
 }

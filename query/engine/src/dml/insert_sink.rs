@@ -15,7 +15,7 @@ use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 
 use super::{
     change::{ChangedRows, TableChange, row_by_row::RowStepper},
-    insert::{in_column_types, policy_of},
+    insert::in_column_types,
     row_rules,
     unique_keys::{Keyed, Policy, WrittenKeys, warn_of_changed_keys},
     update_delete::{
@@ -223,6 +223,24 @@ pub(crate) async fn put_compiled(
     Ok(ChangedRows { count, rows: kept })
 }
 
+/// The action of a load for a row whose key exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExistingKeys {
+    Refuse,
+    Skip,
+}
+
+impl ExistingKeys {
+    /// Returns `None` for a table without unique keys.
+    pub(crate) fn policy_for(self, table: &Table) -> Option<Policy> {
+        let keys = table.columns.keys.len();
+        (keys > 0).then(|| match self {
+            Self::Refuse => Policy::Refuse,
+            Self::Skip => Policy::Skip((0..keys).collect()),
+        })
+    }
+}
+
 /// Writes a batch of COPY or of an ingest. The client cannot send it again, so a conflict over keys repeats only this batch at a new
 /// snapshot.
 pub(crate) async fn put_loaded(
@@ -231,10 +249,11 @@ pub(crate) async fn put_loaded(
     writer: &mut Writer,
     given: RecordBatch,
     deadline: Instant,
+    existing: ExistingKeys,
 ) -> Result<(), Error> {
     let rows = row_rules::enforce(frame, table, given.clone()).await?;
     check_generated(table, &given, &rows)?;
-    let policy = policy_of(table, None)?;
+    let policy = existing.policy_for(table);
     let mut attempts = if policy.is_some() { Some(writer.begin_attempts().await?) } else { None };
     let mut frame = frame.clone();
     loop {

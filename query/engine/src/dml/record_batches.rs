@@ -20,7 +20,11 @@ use hypertide_write::{batches::join_batches, stored_rows::stored_rows};
 use sqlparser::ast::Expr;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{insert::fill, insert_sink::put_loaded};
+use super::{
+    insert::fill,
+    insert_sink::{ExistingKeys, put_loaded},
+    unique_keys::{self, TableKeys},
+};
 use crate::{
     Session,
     session::{
@@ -42,6 +46,7 @@ pub(crate) async fn ingest(
     schema: &str,
     table: &str,
     rows: SendableRecordBatchStream,
+    existing: ExistingKeys,
 ) -> Result<u64, Error> {
     let schema = Some(schema).filter(|schema| !schema.is_empty());
     session.check_locks()?;
@@ -70,6 +75,7 @@ pub(crate) async fn ingest(
         .filter_map(|field| table.columns.position(field.name()))
         .collect();
     let mut loaded = LoadedRows::new(session, &frame, &table, &given).await?;
+    loaded.existing = existing;
     let mut rows = join_batches(rows.err_into().boxed(), JOINED_ROWS_MIN, JOINED_BYTES_MAX);
     while let Some(batch) = rows.try_next().await? {
         let batch = fitted(&frame, &table, &loaded, &batch).await?;
@@ -80,12 +86,32 @@ pub(crate) async fn ingest(
         if !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
             && let Some(batch) = loaded.pass(&frame, batch).await?
         {
-            let written = put_loaded(&frame, &table, &mut writer, batch, deadline).await;
+            let written = put_loaded(&frame, &table, &mut writer, batch, deadline, existing).await;
             written.or_else(|error| excuse_repetition(&frame, identified.as_mut(), error))?;
         }
     }
     let identified = identified.map(|writes| writes.with_statement(content.digest128()));
     loaded.end_write(session, writer, count, identified).await
+}
+
+/// Runs [`Session::find_keys`].
+pub(crate) async fn find_keys(
+    session: &mut Session,
+    schema: &str,
+    table: &str,
+    rows: &RecordBatch,
+) -> Result<[RecordBatch; 2], Error> {
+    let mut writer = session.take_writer()?;
+    let snapshot = session.fresh_snapshot().await?;
+    let frame = session.frame_of(snapshot)?;
+    let table = find_named(&frame.snapshot.image, Some(schema), table, &session.search_path())?;
+    check_writable(&frame, Right::Insert, &table)?;
+    let all = Vec::from_iter(0..table.columns.columns.len());
+    let loaded = LoadedRows::new(session, &frame, &table, &all).await?;
+    let rows = unique_keys::plain(&table, &fitted(&frame, &table, &loaded, rows).await?)?;
+    let keys = TableKeys::new(&frame, &table).await?;
+    let found = unique_keys::existing(&frame, &keys, &mut writer, &rows).await?;
+    session.end_write(writer, 0, None).await.map(|_| [rows, found])
 }
 
 /// Returns the positions of the columns that have the same values in a retry: all but those that a computed default fills.

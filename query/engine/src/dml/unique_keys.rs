@@ -49,7 +49,7 @@ use hypertide_sql::binder::statement::ConflictUpdate;
 use hypertide_storage::Tombstone;
 use hypertide_write::{deliver::contended, row_checks::check_rows, writer::Writer};
 use key_holders::{await_key_holders, find_visible};
-pub(crate) use key_search::warn_of_changed_keys;
+pub(crate) use key_search::{existing, warn_of_changed_keys};
 pub(crate) use table_keys::TableKeys;
 use table_keys::{Values, identifying_positions};
 use upsert_triggers::note_in_order;
@@ -572,7 +572,7 @@ pub(crate) async fn free_places(
 }
 
 /// Casts rows to the types of the table, which also removes dictionaries.
-fn plain(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
+pub(super) fn plain(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
     let schema = table.columns.to_arrow();
     let columns = rows.columns().iter().zip(schema.fields());
     let columns = columns

@@ -19,7 +19,7 @@ use hypertide_meta::{
 use hypertide_runtime::{
     Error, Settings,
     access::{Object, Right, Rights, check_unrevoked, valid_role},
-    settings::{LOG_DURATION, LOG_STATEMENT, REPLICATION_ROLE},
+    settings::{INGEST_LIMIT_PREFIX, LOG_DURATION, LOG_STATEMENT, REPLICATION_ROLE},
 };
 use hypertide_sql::parser::set::SettingScope;
 
@@ -33,11 +33,13 @@ pub(crate) const AUTHORIZATION: &str = "session_authorization";
 const NO_ROLE: &str = "none";
 
 impl Session {
-    /// Refuses a setting that is for superusers, since it turns off the log, or the triggers of other roles' tables.
+    /// Refuses a setting that is for superusers, since it lifts a limit, or turns off the log or the triggers of other roles' tables.
     pub(crate) fn check_may_set(&self, name: &str) -> Result<(), Error> {
-        let is_refused = [REPLICATION_ROLE, LOG_STATEMENT, LOG_DURATION]
-            .iter()
-            .any(|own| name.eq_ignore_ascii_case(own))
+        let is_limit = name.to_ascii_lowercase().starts_with(INGEST_LIMIT_PREFIX);
+        let is_refused = (is_limit
+            || [REPLICATION_ROLE, LOG_STATEMENT, LOG_DURATION]
+                .iter()
+                .any(|own| name.eq_ignore_ascii_case(own)))
             && !self.rights(&self.engine.catalog.image())?.is_superuser();
         match is_refused {
             true => Err(Error::of(

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
+use arrow::array::RecordBatch;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use futures::{TryStreamExt as _, future::BoxFuture};
 use hypertide_runtime::{Error, TransactionStatus};
@@ -18,7 +19,7 @@ use sqlparser::ast::{Expr, Value};
 
 use super::{describe, prepared::take_domains, run, transaction};
 use crate::{
-    Prepared, Reply, Session,
+    ExistingKeys, Prepared, Reply, Session,
     admin::registry,
     ddl::objects::temporary::finish_last_commit,
     dml::{copy::from::CopyIn, record_batches},
@@ -338,6 +339,7 @@ impl Session {
         schema: &str,
         table: &str,
         rows: SendableRecordBatchStream,
+        existing: ExistingKeys,
     ) -> Result<u64, Error> {
         if self.status() == TransactionStatus::Failed {
             return Err(failed_block());
@@ -348,7 +350,7 @@ impl Session {
         let began = self.begin_statement();
         let result = Box::pin(async {
             finish_last_commit(self).await?;
-            record_batches::ingest(self, schema, table, rows).await
+            record_batches::ingest(self, schema, table, rows, existing).await
         })
         .await;
         let result = result.map_err(|error| self.name_types_in(error));
@@ -356,6 +358,21 @@ impl Session {
             run.rows = result.as_ref().ok().copied();
         }
         self.end_statement(began, result).await
+    }
+
+    /// Returns the rows as [`Self::ingest`] would store them, and at least the stored rows that share a key with one of them. Like a
+    /// check of keys, it needs only the right to insert and obeys no policy, so the client must not get these rows.
+    pub fn find_keys<'a>(
+        &'a mut self,
+        schema: &'a str,
+        table: &'a str,
+        rows: &'a RecordBatch,
+    ) -> BoxFuture<'a, Result<[RecordBatch; 2], Error>> {
+        Box::pin(async move {
+            let began = self.begin_statement();
+            let result = record_batches::find_keys(self, schema, table, rows).await;
+            self.end_statement(began, result).await
+        })
     }
 
     /// Makes the statements up to [`Session::end_together`] one transaction, unless a transaction block is open.

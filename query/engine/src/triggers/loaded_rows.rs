@@ -22,8 +22,7 @@ use crate::{
     Session,
     dml::{
         change::{Attempts, TableChange, row_by_row::RowStepper},
-        insert_sink::InsertSink,
-        unique_keys::Policy,
+        insert_sink::{ExistingKeys, InsertSink},
     },
     session::{
         Frame, resolve_table::for_writers, transaction_block::LentWriter,
@@ -38,6 +37,7 @@ pub(crate) struct LoadedRows {
     triggers: Option<Box<TableTriggers>>,
     stages: Option<RowStages>,
     kept: KeptRows,
+    pub(crate) existing: ExistingKeys,
 }
 
 impl LoadedRows {
@@ -57,7 +57,7 @@ impl LoadedRows {
         if let Some(triggers) = &mut triggers {
             triggers.choose(&planned).await?;
         }
-        Ok(Self { triggers, stages, kept: KeptRows::default() })
+        Ok(Self { triggers, stages, kept: KeptRows::default(), existing: ExistingKeys::Refuse })
     }
 
     pub(crate) const fn is_row_by_row(&self) -> bool {
@@ -110,6 +110,7 @@ impl LoadedRows {
             let load = KeptLoad {
                 table: &triggers.table,
                 rows: &self.kept,
+                existing: self.existing,
                 stages: self.stages.as_ref(),
                 count,
                 identified: identified.as_ref(),
@@ -126,6 +127,7 @@ impl LoadedRows {
 struct KeptLoad<'a> {
     table: &'a Table,
     rows: &'a KeptRows,
+    existing: ExistingKeys,
     stages: Option<&'a RowStages>,
     /// Number of rows that the client sent. Those of a repetition are not kept.
     count: u64,
@@ -158,7 +160,7 @@ impl KeptLoad<'_> {
         let mut triggers = StatementTriggers::default();
         let events = PlannedEvents::only(TriggerEvent::Insert).with_stages(self.stages.cloned());
         let mut firing = triggers.begin(session, &mut writer, frame, &table, events).await?;
-        let policy = (!table.columns.keys.is_empty()).then_some(Policy::Refuse);
+        let policy = self.existing.policy_for(&table);
         let change = TableChange::new(frame, table, &[]);
         let mut sink = InsertSink::new(&change, &mut writer, policy.as_ref(), false);
         let mut rows = self.rows.stream();

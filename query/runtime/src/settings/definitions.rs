@@ -61,6 +61,13 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.refuse_unsupported_routines", "off", Kind::Bool),
     Known("hypertide.timescaledb_version", super::TIMESCALEDB_VERSION, Kind::Version),
     Known("hypertide.exchange_min_rows", "200000", Kind::Int(-1, i32::MAX as i64)),
+    Known("hypertide.ingest_max_body_bytes", "67108864", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_columns", "1000", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_labels", "128", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_new_chunks", "1024", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_seconds_ahead", "3600", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_series_bytes", "16384", Kind::Int(0, i32::MAX as i64)),
+    Known("hypertide.ingest_max_tables", "500", Kind::Int(0, i32::MAX as i64)),
     Known(
         "hypertide.read_consistency",
         "linearizable",

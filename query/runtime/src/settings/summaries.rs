@@ -56,6 +56,15 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("hypertide.exchange_min_rows", "Rows from which data nodes exchange them; 0 for wherever possible, -1 for never."),
         ("hypertide.use_caggs", "Lets queries of a hypertable read its continuous aggregates."),
     ]),
+    ("Resource Usage / Collectors", &[
+        ("hypertide.ingest_max_body_bytes", "Size of a collector's request, before and after decompression."),
+        ("hypertide.ingest_max_columns", "Columns up to which line protocol widens a table."),
+        ("hypertide.ingest_max_labels", "Labels or tags of a series."),
+        ("hypertide.ingest_max_new_chunks", "Chunks that a collector's request may create."),
+        ("hypertide.ingest_max_seconds_ahead", "Time by which a point may lie in the future."),
+        ("hypertide.ingest_max_series_bytes", "Size of the labels or tags of a series."),
+        ("hypertide.ingest_max_tables", "Tables that line protocol may create in a database."),
+    ]),
     ("Connections and Authentication", &[
         ("is_superuser", "Shows whether the current role is a superuser."),
         ("max_connections", "Greatest number of connections to one access node."),

@@ -41,16 +41,16 @@ pub(super) enum Script {
 }
 
 /// A session with its place among the connections.
-pub(super) struct ScriptSession {
-    pub(super) session: Session,
-    pub(super) seat: Seat,
+pub(in crate::server) struct ScriptSession {
+    pub(in crate::server) session: Session,
+    pub(in crate::server) seat: Seat,
     /// Accounts for the rows of the running script.
     memory: MemoryReservation,
 }
 
 impl ScriptSession {
     /// Opens a session of `user` that counts as a connection of the role `login`.
-    pub(super) fn open(
+    pub(in crate::server) fn open(
         engine: &Arc<Engine>,
         login: &str,
         user: &str,

@@ -124,7 +124,14 @@ async fn append(
         for sql in &definitions {
             run_statement(&mut session, sql).await?;
         }
-        session.ingest(schema_of(&command), &command.table, rows).await
+        session
+            .ingest(
+                schema_of(&command),
+                &command.table,
+                rows,
+                hypertide_engine::ExistingKeys::Refuse,
+            )
+            .await
     };
     let count = writing.await;
     session.end_together().await?;

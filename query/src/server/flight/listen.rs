@@ -4,7 +4,6 @@ use std::{io, sync::Arc, time::Duration};
 
 use arrow_flight::flight_service_server::FlightServiceServer;
 use futures::future::BoxFuture;
-use hypertide_engine::Engine;
 use hypertide_proto::{
     client::FRAME_BYTES_MAX,
     tls::{Identity, Incoming},
@@ -19,6 +18,7 @@ use super::{
     service::FlightService,
     upload::Uploads,
 };
+use crate::server::collectors::{CollectorEndpoints, ExportService};
 
 /// Greatest size of a message in either direction: clients send a record batch as one message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -35,24 +35,25 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for running calls when the server stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Serves Arrow Flight SQL until `shutdown` is true; running calls then get five seconds to end. With an identity the
+/// Serves Arrow Flight SQL and OTLP until `shutdown` is true; running calls then get five seconds to end. With an identity the
 /// cluster is secured: connections are encrypted, and each call needs a login.
 pub fn serve_flight(
     listener: TcpListener,
-    engine: Arc<Engine>,
+    collectors: Arc<CollectorEndpoints>,
     identity: Option<Arc<Identity>>,
     shutdown: watch::Receiver<bool>,
 ) -> BoxFuture<'static, Result<(), Error>> {
     // The body of a public `async fn` is compiled again in every crate that polls it.
-    Box::pin(accept_clients(listener, engine, identity, shutdown))
+    Box::pin(accept_clients(listener, collectors, identity, shutdown))
 }
 
 async fn accept_clients(
     listener: TcpListener,
-    engine: Arc<Engine>,
+    collectors: Arc<CollectorEndpoints>,
     identity: Option<Arc<Identity>>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(), Error> {
+    let engine = Arc::clone(&collectors.engine);
     let threads = Arc::clone(&engine.sessions);
     let logins = Arc::new(CallLogins::new(Arc::clone(&engine), identity.as_ref()));
     let tls = identity.as_ref().map(|identity| identity.public_server(&[ALPN]));
@@ -69,6 +70,7 @@ async fn accept_clients(
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .add_service(service)
+        .add_service(ExportService(collectors))
         .serve_with_incoming_shutdown(incoming, stopped(shutdown.clone()));
     tokio::select! {
         served = threads.run(serving) => {

@@ -57,8 +57,12 @@ fn with_identity(identity: Option<Arc<Identity>>, test: impl AsyncFn(&str)) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (_stop, stopped) = watch::channel(false);
-        let serving =
-            tokio::spawn(serve_flight(listener, Arc::clone(&cluster.engine), identity, stopped));
+        let serving = tokio::spawn(serve_flight(
+            listener,
+            crate::server::CollectorEndpoints::new(&cluster.engine, identity.as_ref()),
+            identity,
+            stopped,
+        ));
         test(&address).await;
         serving.abort();
     });

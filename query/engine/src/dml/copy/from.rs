@@ -240,8 +240,15 @@ impl CopyIn {
             return Ok(());
         }
         let Some(rows) = self.loaded.pass(&self.frame, rows).await? else { return Ok(()) };
-        let written =
-            put_loaded(&self.frame, &self.table, &mut self.writer, rows, self.deadline).await;
+        let written = put_loaded(
+            &self.frame,
+            &self.table,
+            &mut self.writer,
+            rows,
+            self.deadline,
+            crate::ExistingKeys::Refuse,
+        )
+        .await;
         written.or_else(|error| excuse_repetition(&self.frame, self.identified.as_mut(), error))
     }
 

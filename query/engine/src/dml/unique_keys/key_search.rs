@@ -42,7 +42,7 @@ const EXISTING_ROWS_MAX: usize = 2_000_000;
 
 /// Reads the existing rows that have a key in common with these rows, also those that the writer has written. The result
 /// may have further rows.
-pub(super) async fn existing(
+pub(crate) async fn existing(
     frame: &Frame,
     keys: &TableKeys<'_>,
     writer: &mut Writer,

@@ -7,13 +7,19 @@ use std::{
 
 use arrow::{array::AsArray as _, datatypes::Int64Type};
 use futures::future::BoxFuture;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::{
+    Image,
+    catalog::{Reject, Table},
+};
 use hypertide_planner::query_plan::QueryPlan;
+use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_sql::parser::one_statement;
 use hypertide_system_catalog::view_query::full_name;
 
-use crate::session::{Frame, plan_query::plan_query, sizes::replica_reports::ReplicaReports};
+use crate::session::{
+    Frame, Session, plan_query::plan_query, sizes::replica_reports::ReplicaReports,
+};
 
 /// Time after which a statement begins no further count.
 const COUNTING_TIME: Duration = Duration::from_secs(1);
@@ -89,7 +95,32 @@ pub(super) async fn count_table(
     deadline: Instant,
 ) -> Result<u64, Error> {
     let sql = format!("SELECT count(*) FROM {}", full_name(&table.schema, &table.name));
-    let (plan, frame) = plan_unseen(frame, &sql, deadline).await?;
+    run_count(frame, &sql, deadline).await
+}
+
+impl Session {
+    /// Counts the committed rows of a table that pass a condition, without regard to rights. Also returns the image of the count.
+    pub fn count_unseen<'a>(
+        &'a mut self,
+        table: TableId,
+        condition: &'a str,
+    ) -> BoxFuture<'a, Result<(u64, Arc<Image>), Error>> {
+        Box::pin(async move {
+            let snapshot = self.fresh_snapshot().await?;
+            let frame = self.frame_of(snapshot)?;
+            let image = Arc::clone(&frame.snapshot.image);
+            let table = image.catalog.table(table).ok_or(Reject::UnknownTable(table))?;
+            let sql = format!(
+                "SELECT count(*) FROM {} WHERE {condition}",
+                full_name(&table.schema, &table.name)
+            );
+            Ok((run_count(&frame, &sql, self.commit_deadline()).await?, image))
+        })
+    }
+}
+
+async fn run_count(frame: &Frame, sql: &str, deadline: Instant) -> Result<u64, Error> {
+    let (plan, frame) = plan_unseen(frame, sql, deadline).await?;
     let batches = plan.collect(&frame.ctx).await?;
     let counts =
         batches.iter().flat_map(|batch| batch.column(0).as_primitive::<Int64Type>().values());
