@@ -84,10 +84,7 @@ impl Session {
         if let SetExpr::Select(select) = &mut *query.body {
             select.projection.extend(items);
         }
-        // The statement cache knows a query by its text.
-        let identities = Vec::from_iter(keys.iter().map(|key| &key.identity));
-        let columns = xxhash_rust::xxh3::xxh3_128(format!("{identities:?}").as_bytes());
-        prepared.sql = format!("{} /* keys {columns:x} */", prepared.sql).into();
+        prepared.is_rewritten |= !keys.is_empty();
         Ok(keys)
     }
 
