@@ -117,8 +117,8 @@ impl ExchangeChoice {
             AggregateMode::Final => source.inner().downcast_ref(),
             _ => Some(aggregate),
         };
-        if let Some(first_step) = first_step
-            && let Some(pushed) = self.push_distinct(node, first_step, source, raw)?
+        if let Some(first_step) = first_step.filter(|_| self.rows_min == 0.0)
+            && let Some(pushed) = self.push_distinct(first_step, source, raw)?
         {
             return Ok(Some(pushed));
         }
@@ -137,10 +137,10 @@ impl ExchangeChoice {
         )))
     }
 
-    /// Divides the arguments of DISTINCT among the nodes, if each group has many.
+    /// Divides the arguments of DISTINCT among the nodes. No estimate chooses this: if one argument has many values, DataFusion
+    /// skips the partial step, and each row is sent once for each grouping set.
     fn push_distinct(
         &self,
-        node: &Plan,
         first_step: &AggregateExec,
         source: &RemoteFragmentExec,
         raw: &Plan,
@@ -150,19 +150,6 @@ impl ExchangeChoice {
         else {
             return Ok(None);
         };
-        let mut estimator = RowEstimator::default();
-        let (input, groups) = (estimator.estimate(raw), estimator.estimate(node).rows);
-        let sources = source.fragments().len() as f64;
-        let sent: f64 = split
-            .arguments
-            .iter()
-            .map(|own| input.rows.min(groups * input.distinct_of(own) * sources))
-            .sum();
-        let gains = sent >= self.rows_min.max(groups * sources * GAIN_MIN)
-            && sent * sources * join::SENDING_COST >= input.rows;
-        if !gains && self.rows_min > 0.0 {
-            return Ok(None);
-        }
         let values = split.group_values(raw)?;
         let states = ExchangeExec::over(
             &source.with_inner(Arc::new(values.clone()), Spread::Any),

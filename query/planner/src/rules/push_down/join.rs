@@ -40,7 +40,7 @@ const SENT_ROWS_MAX: f64 = 1e5;
 /// The same for a semi join that returns rows of the reference table. Moving it saves little more than a round trip.
 const SEMI_JOIN_ROWS_MAX: f64 = 8192.0;
 /// Number of rows that a data node reads and joins in the time in which it sends one to a join of the access node.
-pub(super) const SENDING_COST: f64 = 8.0;
+const SENDING_COST: f64 = 8.0;
 
 /// Moves a hash join into the fragments below it.
 pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {

@@ -33,7 +33,7 @@ const COLUMNS_MAX: usize = 32;
 pub(super) struct DistinctSplit<'a> {
     aggregate: &'a AggregateExec,
     /// The different arguments with DISTINCT, as NULL where FILTER leaves out the row.
-    pub(super) arguments: Vec<PhysicalExprRef>,
+    arguments: Vec<PhysicalExprRef>,
     /// For each function, its position in `arguments`; `None` without DISTINCT.
     positions: Vec<Option<usize>>,
 }
