@@ -5,6 +5,7 @@
 //! lost connection.
 
 mod bulk_load;
+pub(crate) mod collectors;
 mod housekeeping;
 mod locking;
 mod open_blocks;
@@ -212,6 +213,8 @@ impl Client {
                 self.changed(&caggs::refresh(*view, *salt)).await.map(|_| Answer::Nothing)
             }
             Action::Rollup(view) => self.rollup(*view).await,
+            Action::Post(_) => unreachable!("a worker posts without an SQL connection"),
+            Action::Points { protocol, from_uid } => self.read_points(*protocol, *from_uid).await,
             Action::Sweep { held_ms } => self.sweep(Duration::from_millis(*held_ms)).await,
         }
     }
@@ -435,18 +438,27 @@ fn insert_text(rows: &[Row]) -> String {
 /// Converts the rows of a read to an answer. The cells of a row are snapshot, time, series, uid, value and note.
 pub(crate) fn rows_answer(source: &Source, rows: &[Vec<Option<String>>]) -> Answer {
     let first = rows.first().and_then(|row| row.first()).cloned().flatten();
-    let (mut uids, mut odd) = (Vec::with_capacity(rows.len()), Vec::new());
+    let rows = rows.iter().map(|row| recognise(source, row).ok_or_else(|| words(row)));
+    tally_rows(first.and_then(|at| at.parse().ok()), rows)
+}
+
+/// Returns the answer of a read at snapshot `at`. Each row is its uid, or its text if no statement wrote it.
+pub(crate) fn tally_rows(
+    at: Option<u64>,
+    rows: impl Iterator<Item = Result<u64, String>>,
+) -> Answer {
+    let mut uids = Vec::new();
+    let mut odd = Vec::new();
     for row in rows {
-        match recognise(source, row) {
-            Some(uid) => uids.push(uid),
-            None => odd.push(words(row)),
+        match row {
+            Ok(uid) => uids.push(uid),
+            Err(text) => odd.push(text),
         }
     }
     uids.sort_unstable();
     let pairs = uids.iter().zip(uids.iter().skip(1));
     let twice: Vec<u64> = pairs.filter(|(a, b)| a == b).map(|(a, _)| *a).collect();
     uids.dedup();
-    let at = first.and_then(|at| at.parse().ok());
     Answer::Rows { at, uids: runs(&uids), twice, odd }
 }
 

@@ -11,7 +11,9 @@ use crate::{
     },
     cluster::{Cluster, Node, Role, STOP_LIMIT},
     config::Config,
-    history::{Action, EntryTable, Filter, HousekeepingAction, LockAction, RollupView},
+    history::{
+        Action, CollectorProtocol, EntryTable, Filter, HousekeepingAction, LockAction, RollupView,
+    },
     load::Load,
     run::data_names,
     workload::{
@@ -112,6 +114,7 @@ impl View<'_> {
     /// Reads the other tables of the workload; returns true if all reads were answered.
     async fn read_changed(&self, node: &Node, workload: &Workload) -> bool {
         let mut answered = true;
+        let points = |protocol| Action::Points { protocol, from_uid: 0 };
         for (doing, action) in [
             (Kind::Transfer, Action::Balances),
             (Kind::Count, Action::Counters),
@@ -128,6 +131,8 @@ impl View<'_> {
             (Kind::Locking(LockKind::Loads), Action::Locking(LockAction::Loads)),
             (Kind::Locking(LockKind::Jobs), Action::Entries(EntryTable::Jobs)),
             (READ_TICKS, Action::Locking(LockAction::Ticks)),
+            (Kind::Collector, points(CollectorProtocol::Lines)),
+            (Kind::Collector, points(CollectorProtocol::RemoteWrite)),
             (Kind::Put, Action::Keys(self.load.all_keys())),
         ] {
             if workload.does(doing) {

@@ -8,6 +8,7 @@
 
 mod housekeeping_action;
 mod lock_action;
+mod point_batch;
 mod rollup_view;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{
     housekeeping_action::HousekeepingAction,
     lock_action::{BulkLoad, LockAction, TurnLock},
+    point_batch::{CollectorProtocol, PointBatch},
     rollup_view::RollupView,
 };
 use crate::workload::rows::Row;
@@ -332,6 +334,10 @@ pub(crate) enum Action {
     Locking(LockAction),
     /// Keeps house, or writes beside that.
     Housekeeping(HousekeepingAction),
+    /// Posts points over HTTP.
+    Post(PointBatch),
+    /// Reads the points of a protocol, from a uid on.
+    Points { protocol: CollectorProtocol, from_uid: u64 },
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
@@ -360,6 +366,7 @@ impl Action {
                 | Self::Stall { .. }
                 | Self::Entries(_)
                 | Self::Rollup(_)
+                | Self::Points { .. }
         )
     }
 
@@ -408,6 +415,8 @@ impl Action {
             Self::Revise { .. } => "revise",
             Self::Refresh { .. } => "refresh",
             Self::Rollup(_) => "rollup",
+            Self::Post(_) => "post",
+            Self::Points { .. } => "points",
             Self::Entries(table) => table.name(),
             Self::Locking(action) => action.name(),
             Self::Housekeeping(action) => action.name(),

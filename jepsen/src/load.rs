@@ -12,20 +12,20 @@ use std::{
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
-    client::{Client, Failure},
+    client::{Client, Failure, collectors::post_batch},
     cluster::{Cluster, Node, Role},
     config::Config,
-    history::{Action, Answer, Op, Outcome, Rule},
-    workload::{Next, Workload},
+    history::{Action, Answer, Op, Outcome, PointBatch, Rule},
+    workload::{Next, Workload, collectors::draw_retry},
 };
 
 /// Time limit for a statement in seconds, before it is multiplied by the slack factor.
 const STATEMENT_SECONDS: u64 = 8;
-/// Pause after a refused connection.
+/// Pause after a refused connection, or a post with an unknown outcome.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
-/// Maximum number of attempts for a statement with a write id.
+/// Maximum number of attempts for a statement with a write id, or a batch of points.
 const ATTEMPTS_MAX: u32 = 6;
-/// Percentage of acknowledged statements with a write id that are sent again nevertheless.
+/// Percentage of acknowledged statements with a write id, and of batches, that are sent again nevertheless.
 const AGAIN_PERCENT: u64 = 20;
 
 /// State shared by all clients.
@@ -189,6 +189,7 @@ impl Worker {
             let action = self.next.action(wid);
             match action {
                 Action::Insert { named: true, .. } => self.insist(&action).await,
+                Action::Post(batch) => self.deliver_batch(batch).await,
                 _ => {
                     self.once(&action).await;
                 }
@@ -210,6 +211,23 @@ impl Worker {
             if self.load.stopped() {
                 return;
             }
+        }
+    }
+
+    /// Posts a batch until it is acknowledged, each time to the next access node.
+    async fn deliver_batch(&mut self, mut batch: PointBatch) {
+        for _ in 0..ATTEMPTS_MAX {
+            // After a failure, `once` has already changed the node.
+            match self.once(&Action::Post(batch)).await {
+                Outcome::Ok if self.next.rng().chance(AGAIN_PERCENT) => self.move_on(),
+                Outcome::Ok => return,
+                Outcome::Info => tokio::time::sleep(RECONNECT_DELAY).await,
+                Outcome::Fail => {}
+            }
+            if self.load.stopped() {
+                return;
+            }
+            batch = draw_retry(batch, self.next.rng());
         }
     }
 
@@ -239,6 +257,10 @@ impl Worker {
 
     /// Runs an action. Returns its result, and true if the client sent a cancel request meanwhile.
     async fn attempt(&mut self, node: &Node, action: &Action) -> (Result<Answer, Failure>, bool) {
+        // A post must also reach a node that accepts no SQL connection.
+        if let Action::Post(batch) = action {
+            return (post_batch(node, *batch, self.load.limit).await, false);
+        }
         let delay = self.next.cancel_delay();
         let mut client = match self.client.take() {
             Some(client) => client,

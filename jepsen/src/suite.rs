@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 45] = [
+const SCENARIOS: [(&str, &str, &str); 46] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -50,6 +50,7 @@ const SCENARIOS: [(&str, &str, &str); 45] = [
     ("rotate", "rotate", "kill,pause"),
     ("devices", "devices", "kill,pause,move"),
     ("expire", "expire", "kill,pause,move"),
+    ("collectors", "collectors", "kill,power,pause,network,move"),
     ("bystander", "bystander", "none"),
     ("lone", "lone", "membership"),
     ("all", "all", "everything"),

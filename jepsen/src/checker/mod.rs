@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C37 are explained in `docs/internals/fault-testing.md`.
+//! The names C1 to C40 are explained in `docs/internals/fault-testing.md`.
 
 mod acked;
 pub(crate) mod archive;
@@ -9,6 +9,7 @@ mod availability;
 mod bystanders;
 mod catalog;
 mod clean;
+mod collectors;
 mod conservation;
 mod corruption;
 mod coverage;
@@ -138,5 +139,8 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         entries::check_archive(evidence),
         bystanders::check(evidence),
         archive::check(&facts),
+        collectors::check_points(evidence),
+        collectors::check_statuses(evidence),
+        collectors::check_coverage(evidence),
     ]
 }

@@ -155,6 +155,7 @@ pub(super) const ALL: Workload = Workload {
         (Kind::Housekeeping(HousekeepingKind::Report), 8),
         (Kind::Housekeeping(HousekeepingKind::Advance), 6),
         (Kind::Housekeeping(HousekeepingKind::Expire), 8),
+        (Kind::Collector, 24),
         (Kind::Stall, 1),
     ],
 };

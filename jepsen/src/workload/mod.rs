@@ -24,12 +24,14 @@
 //! | [`locking`] | locks, a queue, foreign keys, large transactions |
 //! | [`housekeeping`] | DDL outside blocks, keys without a space column, retention below aggregates, a bystander |
 //! | [`schedule`] | a user's job that logs its runs |
+//! | [`collectors`] | line protocol and remote write over HTTP, sent again without write ids |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
 pub(crate) mod aggregate;
 mod append;
 mod bank;
 pub(crate) mod caggs;
+pub(crate) mod collectors;
 mod counter;
 mod ddl;
 mod edges;
@@ -149,6 +151,8 @@ pub(crate) enum Kind {
     Locking(locking::LockKind),
     /// Housekeeping, or a write beside it.
     Housekeeping(housekeeping::HousekeepingKind),
+    /// Request of a collector, or a read of its points.
+    Collector,
 }
 
 /// Behaviour of the clients, apart from their statements.
@@ -206,7 +210,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 37] = [
+pub(crate) const WORKLOADS: [Workload; 38] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -237,6 +241,7 @@ pub(crate) const WORKLOADS: [Workload; 37] = [
     housekeeping::EXPIRE,
     housekeeping::BYSTANDER,
     schedule::WORKLOAD,
+    collectors::WORKLOAD,
     interference::STALL,
     interference::CANCEL,
     interference::MIGRATE,

@@ -139,6 +139,7 @@ impl Next {
             Kind::Rollup => Action::Rollup(self.view()),
             Kind::Locking(kind) => kind.draw_action(wid, self.is_loader, &mut self.rng),
             Kind::Housekeeping(kind) => kind.draw_action(wid, self.is_loader, &mut self.rng),
+            Kind::Collector => super::collectors::draw_action(wid, &mut self.rng),
             Kind::Sweep => Action::Sweep { held_ms: self.rng.range(0, OPEN_MS_MAX) },
         }
     }
