@@ -20,6 +20,7 @@ QUERIES = {
     "averages by hour": "SELECT time_bucket('1 hour', time), avg(a), avg(b), max(a * b) FROM visits GROUP BY 1",
     "large groups": "SELECT visitor, count(*), sum(a) FROM visits GROUP BY 1 ORDER BY 3 DESC, 1 LIMIT 10",
     "DISTINCT": "SELECT count(DISTINCT visitor) FROM visits",
+    "two DISTINCTs": "SELECT count(*), count(DISTINCT visitor), count(DISTINCT location) FROM visits",
     "join": "SELECT count(*), sum(v.a * o.a) FROM visits v JOIN orders o USING (visitor)",
     "window": "SELECT max(step) FROM (SELECT a - lag(a) OVER (PARTITION BY visitor ORDER BY time) AS step FROM visits) s",
 }

@@ -44,21 +44,29 @@ type Plan = Arc<dyn ExecutionPlan>;
 
 /// The place in a fragment where the rows of another one enter. Data nodes get a `ReceivedRowsExec` instead; on the access node it
 /// passes on all rows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ExchangeExec {
     source: Plan,
     /// The values whose hash divides the rows; none if each node gets all.
     pub keys: Vec<PhysicalExprRef>,
+    /// True if the keys are columns of lists. Each share then gets every row, with its own part of their elements.
+    pub divides_lists: bool,
     properties: Arc<PlanProperties>,
 }
 
 impl ExchangeExec {
     pub fn over(source: &RemoteFragmentExec, keys: Vec<PhysicalExprRef>) -> Plan {
-        Arc::new(Self {
-            source: Arc::new(source.clone()),
-            keys,
-            properties: single_partition(source.schema()),
-        })
+        Arc::new(Self::new(source, keys))
+    }
+
+    /// Creates an exchange that divides the elements of these columns.
+    pub fn over_lists(source: &RemoteFragmentExec, lists: Vec<PhysicalExprRef>) -> Plan {
+        Arc::new(Self { divides_lists: true, ..Self::new(source, lists) })
+    }
+
+    fn new(source: &RemoteFragmentExec, keys: Vec<PhysicalExprRef>) -> Self {
+        let properties = single_partition(source.schema());
+        Self { source: Arc::new(source.clone()), keys, divides_lists: false, properties }
     }
 
     pub fn source(&self) -> &RemoteFragmentExec {
@@ -106,11 +114,7 @@ impl ExecutionPlan for ExchangeExec {
         vec![&self.source]
     }
 
-    crate::rebuild_with_inputs!(|own, [source]| Arc::new(Self {
-        source,
-        keys: own.keys.clone(),
-        properties: Arc::clone(&own.properties)
-    }));
+    crate::rebuild_with_inputs!(|own, [source]| Arc::new(Self { source, ..Self::clone(&own) }));
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         execute_stream(Arc::clone(&self.source), context)

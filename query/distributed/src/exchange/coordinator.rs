@@ -169,11 +169,7 @@ impl RemoteFragmentExec {
         let (answers, exchanges) = (OpenAnswers::default(), self.exchanges());
         let mut sources = Vec::new();
         for exchange in &exchanges {
-            let writer = ShareWriterExec::by_keys(
-                exchange.source().inner(),
-                &exchange.keys,
-                self.fragments().len(),
-            )?;
+            let writer = ShareWriterExec::for_exchange(exchange, self.fragments().len())?;
             sources.push(write_shares(exchange.source().as_source(writer, &answers), context));
         }
         let receipts = try_join_all(sources).await?;

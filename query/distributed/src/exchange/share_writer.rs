@@ -7,9 +7,11 @@ use std::{
 
 use arrow::{
     array::{
-        ArrayRef, AsArray as _, Int64Array, RecordBatch, StringArray, UInt32Array, UInt64Array,
+        ArrayRef, AsArray as _, Int64Array, ListArray, RecordBatch, StringArray, UInt32Array,
+        UInt64Array,
     },
-    compute::{concat_batches, take_record_batch},
+    buffer::OffsetBuffer,
+    compute::{concat_batches, take, take_record_batch},
     datatypes::{DataType, Field, Schema, SchemaRef, UInt64Type},
 };
 use datafusion::{
@@ -37,7 +39,7 @@ use hypertide_storage::batch::bytes_of;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Plan, ShareStore,
+    ExchangeExec, Plan, ShareStore,
     share_store::{KeptShares, lock},
     single_partition,
 };
@@ -100,6 +102,8 @@ impl ShareReceipt {
 pub(crate) struct ShareLayout {
     /// Positions of the hashed columns.
     keys: Vec<usize>,
+    /// See [`ExchangeExec::divides_lists`].
+    divides_lists: bool,
     /// Positions of the columns that the shares keep.
     kept: Vec<usize>,
     shares: usize,
@@ -119,7 +123,8 @@ pub struct ShareWriterExec {
 
 impl ShareWriterExec {
     /// Creates the operator, above a projection if some keys are computed.
-    pub(super) fn by_keys(input: &Plan, keys: &[PhysicalExprRef], shares: usize) -> Result<Plan> {
+    pub(super) fn for_exchange(exchange: &ExchangeExec, shares: usize) -> Result<Plan> {
+        let input = exchange.source().inner();
         let schema = input.schema();
         let columns = schema.fields().iter().enumerate().map(|(at, own)| {
             (Arc::new(Column::new(own.name(), at)) as PhysicalExprRef, own.name().clone())
@@ -133,12 +138,21 @@ impl ShareWriterExec {
                 columns.len() - 1
             }
         };
-        let keys = keys.iter().map(position).collect();
+        let keys = exchange.keys.iter().map(position).collect();
         let mut input = Arc::clone(input);
         if columns.len() > kept.len() {
             input = Arc::new(ProjectionExec::try_new(columns, input)?);
         }
-        Self::over(input, ShareLayout { keys, kept, shares, node: NodeId(0) })
+        Self::over(
+            input,
+            ShareLayout {
+                keys,
+                divides_lists: exchange.divides_lists,
+                kept,
+                shares,
+                node: NodeId(0),
+            },
+        )
     }
 
     pub(crate) fn over(input: Plan, layout: ShareLayout) -> Result<Plan> {
@@ -206,21 +220,63 @@ impl ShareWriterExec {
     }
 
     fn divide(&self, rows: &RecordBatch) -> Result<Vec<RecordBatch>> {
-        let ShareLayout { keys, kept, shares, .. } = &self.layout;
-        let mut positions = vec![Vec::new(); *shares];
-        for (row, hash) in (0..).zip(hash_rows(rows.project(keys)?.columns(), rows.num_rows())?) {
-            let share = ((hash >> u32::BITS) * *shares as u64) >> u32::BITS;
+        if self.layout.divides_lists {
+            return self.divide_lists(rows);
+        }
+        let shares =
+            self.share_positions(rows.project(&self.layout.keys)?.columns(), rows.num_rows())?;
+        let rows = rows.project(&self.layout.kept)?;
+        shares.map(|own| Ok(take_record_batch(&rows, &own)?)).collect()
+    }
+
+    fn divide_lists(&self, rows: &RecordBatch) -> Result<Vec<RecordBatch>> {
+        let mut shares = vec![Vec::new(); self.layout.shares];
+        for (at, column) in rows.columns().iter().enumerate() {
+            if !self.layout.keys.contains(&at) {
+                shares.iter_mut().for_each(|own| own.push(Arc::clone(column)));
+                continue;
+            }
+            let Some(lists) = column.as_list_opt::<i32>() else {
+                return internal_err!("column {at} of an exchange has no lists");
+            };
+            let (field, offsets, values, nulls) = lists.clone().into_parts();
+            // Lists that are a slice of others begin within the values.
+            let start = offsets.first() as usize;
+            let values = values.slice(start, offsets.lengths().sum());
+            let positions = self.share_positions(&[Arc::clone(&values)], values.len())?;
+            for (share, own) in shares.iter_mut().zip(positions) {
+                let count_before = |end: &i32| {
+                    own.values().partition_point(|at| start + (*at as usize) < *end as usize) as i32
+                };
+                let offsets = OffsetBuffer::new(offsets.iter().map(count_before).collect());
+                share.push(Arc::new(ListArray::try_new(
+                    Arc::clone(&field),
+                    offsets,
+                    take(&values, &own, None)?,
+                    nulls.clone(),
+                )?));
+            }
+        }
+        shares.into_iter().map(|own| Ok(RecordBatch::try_new(rows.schema(), own)?)).collect()
+    }
+
+    /// Returns the ascending positions of each share's keys.
+    fn share_positions(
+        &self,
+        keys: &[ArrayRef],
+        rows: usize,
+    ) -> Result<impl Iterator<Item = UInt32Array> + use<>> {
+        let shares = self.layout.shares;
+        let mut positions = vec![Vec::new(); shares];
+        for (row, hash) in (0_u32..).zip(hash_rows(keys, rows)?) {
+            let share = ((hash >> u32::BITS) * shares as u64) >> u32::BITS;
             positions.get_mut(share as usize).expect("it is a fraction of their number").push(row);
         }
         #[cfg(feature = "bug_exchange_splits_keys")]
         if hypertide_proto::planted::shown("bug_exchange_splits_keys") {
             positions.rotate_left(self.layout.node.0 as usize % shares);
         }
-        let rows = rows.project(kept)?;
-        positions
-            .into_iter()
-            .map(|own| Ok(take_record_batch(&rows, &UInt32Array::from(own))?))
-            .collect()
+        Ok(positions.into_iter().map(UInt32Array::from))
     }
 }
 

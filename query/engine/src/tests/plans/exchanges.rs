@@ -11,7 +11,7 @@ const QUERIES: [(&str, [usize; 2]); 20] = [
         [3, 0],
     ),
     (
-        "SELECT count(DISTINCT humidity), count(DISTINCT time), count(*), avg(temperature) FROM conditions",
+        "SELECT count(DISTINCT humidity), count(DISTINCT time), sum(DISTINCT humidity::int8), count(*), avg(temperature) FROM conditions",
         [1, 0],
     ),
     (
@@ -20,7 +20,7 @@ const QUERIES: [(&str, [usize; 2]); 20] = [
     ),
     (
         "SELECT humidity % 3, max(location), sum(DISTINCT 100 / humidity::int) FILTER (WHERE humidity > 0), count(DISTINCT location) FROM conditions GROUP BY 1",
-        [2, 0],
+        [1, 0],
     ),
     (
         "SELECT count(*), sum(b.temperature) FROM conditions a ASOF LEFT JOIN conditions b ON a.humidity = b.humidity AND a.time > b.time",

@@ -28,7 +28,7 @@ use self::distinct_split::DistinctSplit;
 use super::{
     aggregate::{final_step, remade},
     below_exchange,
-    filter_and_project::{self, can_travel, with_input},
+    filter_and_project::{can_travel, with_input},
     join, on_one_node, window,
 };
 use crate::rules::{
@@ -40,6 +40,8 @@ use crate::rules::{
 const GAIN_MIN: f64 = 4.0;
 /// Number of shares beyond which a node gets no further one for its other cores.
 const SHARES_ENOUGH: usize = 128;
+/// Cost of sending and merging one state of a DISTINCT aggregate, counted in its values.
+const DISTINCT_STATE_COST: f64 = 16.0;
 
 /// Returns true if few of the rows that an operator reads reach the result. `is_reduced` says this of its own rows.
 pub(super) fn reduces_input(node: &Plan, is_reduced: bool) -> bool {
@@ -117,8 +119,8 @@ impl ExchangeChoice {
             AggregateMode::Final => source.inner().downcast_ref(),
             _ => Some(aggregate),
         };
-        if let Some(first_step) = first_step.filter(|_| self.rows_min == 0.0)
-            && let Some(pushed) = self.push_distinct(first_step, source, raw)?
+        if let Some(first_step) = first_step
+            && let Some(pushed) = self.push_distinct(node, first_step, source)?
         {
             return Ok(Some(pushed));
         }
@@ -137,31 +139,36 @@ impl ExchangeChoice {
         )))
     }
 
-    /// Divides the arguments of DISTINCT among the nodes. No estimate chooses this: if one argument has many values, DataFusion
-    /// skips the partial step, and each row is sent once for each grouping set.
+    /// Divides the arguments of DISTINCT among the nodes, if each group has many.
     fn push_distinct(
         &self,
+        node: &Plan,
         first_step: &AggregateExec,
         source: &RemoteFragmentExec,
-        raw: &Plan,
     ) -> Result<Option<Plan>> {
         let (Some(split), Some(nodes)) =
             (DistinctSplit::of(first_step)?, choose_readers(&[source]))
         else {
             return Ok(None);
         };
-        let values = split.group_values(raw)?;
-        let states = ExchangeExec::over(
-            &source.with_inner(Arc::new(values.clone()), Spread::Any),
-            values.output_group_expr(),
-        );
-        let totals = split.group_totals(Arc::new(final_step(&values, &states)?))?;
-        let readers: Plan = Arc::new(source.over_shares(Arc::new(totals.clone()), &nodes));
-        let totals = final_step(&totals, &readers)?;
-        let local: Plan = Arc::new(totals.clone());
-        let result =
-            split.restore_counts(self.push_aggregate(&local, &totals)?.unwrap_or(local))?;
-        Ok(Some(filter_and_project::push(&result)?.unwrap_or(result)))
+        let mut estimator = RowEstimator::default();
+        let input = estimator.estimate(first_step.input());
+        let states = estimator.estimate(node).rows * source.fragments().len() as f64;
+        let values =
+            split.arguments.iter().map(|own| input.rows.min(states * input.distinct_of(own)));
+        // Each state goes to every share.
+        let values_min = self.rows_min.max(states * nodes.len() as f64 * DISTINCT_STATE_COST);
+        if self.rows_min > 0.0 && values.sum::<f64>() < values_min {
+            return Ok(None);
+        }
+        let partial = match first_step.mode() {
+            AggregateMode::Partial => Arc::clone(source.inner()),
+            _ => remade(first_step, AggregateMode::Partial, Arc::clone(source.inner()))?,
+        };
+        let states =
+            ExchangeExec::over_lists(&source.with_inner(partial, Spread::Any), split.lists.clone());
+        let shares = source.over_shares(Arc::new(final_step(first_step, &states)?), &nodes);
+        split.add_shares(Arc::new(shares)).map(Some)
     }
 
     fn push_window(&self, node: &Plan) -> Result<Option<Plan>> {

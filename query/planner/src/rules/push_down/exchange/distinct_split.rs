@@ -1,120 +1,91 @@
-//! Splits an aggregate with `count(DISTINCT …)` or `sum(DISTINCT …)` into two, so that an exchange can remove the duplicates.
+//! Splits an aggregate with `count(DISTINCT …)` or `sum(DISTINCT …)` into shares that have no value in common.
+//!
+//! The state of such a function lists its values. An exchange divides these lists, and gives each share all other states whole:
 //!
 //! ```text
-//! SELECT k, count(DISTINCT a), count(DISTINCT b), max(v) FROM t GROUP BY k
-//!
-//! totals  SELECT k, count(a), count(b), first_value(m) FILTER (WHERE grouping(a, b) = 3) FROM values GROUP BY k
-//! values  SELECT k, a, b, max(v) AS m FROM t GROUP BY GROUPING SETS ((k, a), (k, b), (k))
+//! shares  SELECT k, count(DISTINCT a) AS a, count(DISTINCT b) AS b, max(v) AS m FROM t GROUP BY k
+//! totals  SELECT k, sum(a), sum(b), first_value(m) FROM shares GROUP BY k
 //! ```
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::{
-    common::ScalarValue,
     error::Result,
-    logical_expr::Operator,
     physical_expr::{
         PhysicalExprRef,
         aggregate::{AggregateExprBuilder, AggregateFunctionExpr},
-        expressions::{BinaryExpr, Column, case, is_not_null, lit},
+        expressions::{Column, case, cast, is_not_null, lit},
     },
     physical_plan::{
-        aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy},
+        aggregates::{AggregateExec, AggregateMode},
         projection::ProjectionExec,
     },
 };
-use hypertide_sql::functions::aggregate::{first_value_udaf, has_small_states};
+use hypertide_sql::functions::aggregate::{CheckedSum, first_value_udaf, has_small_states};
 
-use crate::rules::Plan;
-
-/// Keys and arguments together; each takes a bit of the number that tells the grouping sets apart.
-const COLUMNS_MAX: usize = 32;
+use crate::rules::{Plan, push_down::gathered};
 
 pub(super) struct DistinctSplit<'a> {
     aggregate: &'a AggregateExec,
-    /// The different arguments with DISTINCT, as NULL where FILTER leaves out the row.
-    arguments: Vec<PhysicalExprRef>,
-    /// For each function, its position in `arguments`; `None` without DISTINCT.
-    positions: Vec<Option<usize>>,
+    /// The arguments with DISTINCT.
+    pub(super) arguments: Vec<PhysicalExprRef>,
+    /// The columns of the states that list their values.
+    pub(super) lists: Vec<PhysicalExprRef>,
 }
 
 impl<'a> DistinctSplit<'a> {
     /// Takes the step of an aggregate that reads the rows. Returns `None` if it has no DISTINCT, or a function that does not fit.
     pub(super) fn of(aggregate: &'a AggregateExec) -> Result<Option<Self>> {
-        let (mut arguments, mut positions) = (Vec::new(), Vec::new());
-        for (function, filter) in aggregate.aggr_expr().iter().zip(aggregate.filter_expr()) {
+        let mut split = Self { aggregate, arguments: Vec::new(), lists: Vec::new() };
+        let mut state_at = aggregate.output_group_expr().len();
+        for function in aggregate.aggr_expr() {
             let name = function.fun().name();
-            match (function.is_distinct(), &function.expressions()[..]) {
+            let states = function.state_fields()?;
+            match (function.is_distinct(), &function.expressions()[..], &states[..]) {
                 _ if !function.order_bys().is_empty() => return Ok(None),
-                // Each distinct value gets a state of its own.
-                (false, _) if has_small_states(name) => positions.push(None),
-                (true, [value]) if matches!(name, "count" | "sum") => {
-                    let value = match filter.clone() {
-                        Some(filter) => case(None, vec![(filter, Arc::clone(value))], None)?,
-                        None => Arc::clone(value),
-                    };
-                    if !arguments.contains(&value) {
-                        arguments.push(Arc::clone(&value));
-                    }
-                    positions.push(arguments.iter().position(|own| own.eq(&value)));
+                (false, ..) if has_small_states(name) => {}
+                (true, [value], [state])
+                    if matches!(name, "count" | "sum")
+                        && matches!(state.data_type(), DataType::List(_)) =>
+                {
+                    split.arguments.push(Arc::clone(value));
+                    split.lists.push(Arc::new(Column::new(state.name(), state_at)));
                 }
                 _ => return Ok(None),
             }
+            state_at += states.len();
         }
-        let keys = aggregate.group_expr();
-        let fits = !arguments.is_empty()
-            && !keys.has_grouping_set()
-            && keys.expr().len() + arguments.len() <= COLUMNS_MAX;
-        Ok(fits.then_some(Self { aggregate, arguments, positions }))
+        Ok(Some(split)
+            .filter(|own| !own.lists.is_empty() && !aggregate.group_expr().has_grouping_set()))
     }
 
-    /// Returns the partial step of `values`.
-    pub(super) fn group_values(&self, rows: &Plan) -> Result<AggregateExec> {
-        let mut columns = self.aggregate.group_expr().expr().to_vec();
-        let keys = columns.len();
-        let arguments = self.arguments.iter().enumerate();
-        columns.extend(arguments.map(|(at, own)| (Arc::clone(own), format!("distinct {at}"))));
-        let nulls = columns.iter().map(|(own, name)| {
-            Ok((lit(ScalarValue::try_from(own.data_type(&rows.schema())?)?), name.clone()))
-        });
-        let nulls = nulls.collect::<Result<_>>()?;
-        let calls = self.aggregate.aggr_expr().iter().zip(self.aggregate.filter_expr());
-        let (functions, filters): (Vec<_>, _) = calls
-            .filter(|(own, _)| !own.is_distinct())
-            .map(|(own, filter)| (Arc::clone(own), filter.clone()))
-            .unzip();
-        let sets = (keys..columns.len() + usize::from(!functions.is_empty()))
-            .map(|kept| (0..columns.len()).map(|at| at >= keys && at != kept).collect())
-            .collect();
-        let groups = PhysicalGroupBy::new(columns, nulls, sets, true);
-        let (input, schema) = (Arc::clone(rows), rows.schema());
-        AggregateExec::try_new(AggregateMode::Partial, groups, functions, filters, input, schema)
-    }
-
-    /// Returns the partial step of `totals`.
-    pub(super) fn group_totals(&self, values: Plan) -> Result<AggregateExec> {
-        let (schema, keys) = (values.schema(), self.aggregate.group_expr().as_final());
-        let set_at = keys.expr().len() + self.arguments.len();
-        let whole_group = ScalarValue::from((1_u64 << self.arguments.len()) - 1);
-        let whole_group = lit(whole_group.cast_to(schema.field(set_at).data_type())?);
-        let is_whole: PhysicalExprRef =
-            Arc::new(BinaryExpr::new(column_of(&values, set_at), Operator::Eq, whole_group));
-        let (mut functions, mut filters, mut result_at) = (Vec::new(), Vec::new(), set_at);
-        for (own, position) in self.aggregate.aggr_expr().iter().zip(&self.positions) {
-            result_at += usize::from(position.is_none());
-            let (function, at) = match position {
-                Some(at) => (Arc::new(own.fun().clone()), keys.expr().len() + at),
-                None => (first_value_udaf(), result_at),
+    /// Returns the totals.
+    pub(super) fn add_shares(&self, shares: Plan) -> Result<Plan> {
+        let keys = self.aggregate.group_expr().as_final();
+        let mut functions = Vec::new();
+        for (at, own) in (keys.expr().len()..).zip(self.aggregate.aggr_expr()) {
+            let function = match own.is_distinct() {
+                true => Arc::new(CheckedSum::default().into()),
+                false => first_value_udaf(),
             };
-            let call = AggregateExprBuilder::new(function, vec![column_of(&values, at)]);
-            functions.push(Arc::new(call.schema(Arc::clone(&schema)).alias(own.name()).build()?));
-            filters.push(position.is_none().then(|| Arc::clone(&is_whole)));
+            let call = AggregateExprBuilder::new(function, vec![column_of(&shares, at)]);
+            functions.push(Arc::new(call.schema(shares.schema()).alias(own.name()).build()?));
         }
-        AggregateExec::try_new(AggregateMode::Partial, keys, functions, filters, values, schema)
+        let filters = vec![None; functions.len()];
+        let totals = AggregateExec::try_new(
+            AggregateMode::Single,
+            keys,
+            functions,
+            filters,
+            gathered(&shares),
+            shares.schema(),
+        )?;
+        self.restore_types(Arc::new(totals))
     }
 
-    /// Declares the counts among the totals as never NULL, as the operators above have seen them.
-    pub(super) fn restore_counts(&self, totals: Plan) -> Result<Plan> {
+    /// Gives the totals the types that the operators above have seen. Adding makes a count nullable, and a decimal wider.
+    fn restore_types(&self, totals: Plan) -> Result<Plan> {
         let keys = self.aggregate.group_expr().expr().iter().map(|_| None);
         let functions = keys.chain(self.aggregate.aggr_expr().iter().map(|own| Some(&**own)));
         let schema = totals.schema();
@@ -125,6 +96,9 @@ impl<'a> DistinctSplit<'a> {
                     let zero = lit(count.default_value(field.data_type())?);
                     value =
                         case(None, vec![(is_not_null(Arc::clone(&value))?, value)], Some(zero))?;
+                }
+                if let Some(own) = own {
+                    value = cast(value, &schema, own.field().data_type().clone())?;
                 }
                 Ok((value, field.name().clone()))
             });
