@@ -196,10 +196,15 @@ impl PlaceSet {
         for row in rows.iter().map(|row| *row as usize) {
             let scope = places.scope_of(row);
             self.is_range |= !self.scope.get_or_insert(scope).include(scope);
-            if !self.is_range {
-                self.hashes.extend(places.of_row(row));
-                self.is_range = self.hashes.len() > most;
+        }
+        if !self.is_range {
+            let new = rows.iter().flat_map(|row| places.of_row(*row as usize));
+            match self.hashes.is_empty() {
+                // One sort is several times faster than single insertions.
+                true => self.hashes = new.collect(),
+                false => self.hashes.extend(new),
             }
+            self.is_range = self.hashes.len() > most;
         }
         if self.is_range {
             self.hashes.clear();

@@ -2,7 +2,7 @@
 //!
 //! Scans that share a [`Seen`] share the best value found so far for each key. A segment's key index tells which keys a
 //! block holds. Runs whose best possible row is worse than a known one are skipped, and so are blocks of only such
-//! runs. Without an index, a scan lists the keys of a block once, and compares its rows one by one if they may be useful.
+//! runs. Without an index, a scan lists the keys of a block once. Unless they form runs, it compares the rows of a useful block one by one.
 
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
@@ -223,11 +223,25 @@ impl Finder {
         if let Some(by) =
             self.latest.by.as_ref().filter(|_| (1..COMPARED_KEYS_MAX).contains(&known))
             && let Some(bound) = bound(&place.segment, place.block, by)
-            && let Some(keys) = blocks.distinct_keys(place, &self.latest.keys, stats)?
+            && let Some(mut keys) = blocks.distinct_keys(place, &self.latest.keys, stats)?
         {
-            let (keys, seen) = (encoded_keys(keys.columns())?, self.seen.lock());
-            if keys.iter().flatten().all(|key| by.score(bound) < seen.threshold(key, by)) {
+            let seen = self.seen.lock();
+            keys.passing
+                .retain(|at| by.score(bound) >= seen.threshold(keys.encoded.value(*at), by));
+            if keys.passing.is_empty() {
                 return Ok(Use::None);
+            }
+            if let Some(runs) = keys.runs {
+                let runs = runs
+                    .into_iter()
+                    .zip(0..)
+                    .filter(|(_, at)| keys.passing.binary_search(at).is_ok());
+                return Ok(Use::Runs(Runs {
+                    runs: runs.collect(),
+                    by: Some(by.clone()),
+                    seen: Arc::clone(&self.seen),
+                    keys: Arc::new(keys.encoded),
+                }));
             }
         }
         Ok(Use::Unknown)

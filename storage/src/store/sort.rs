@@ -2,13 +2,13 @@
 //!
 //! Where possible, each row's sort key is packed into one integer: integers and timestamps as their distance from the
 //! minimum, texts as their rank among the distinct values, with the row's position in the lowest bits. Sorting these
-//! integers is many times faster than sorting rows of bytes, and compares no texts. If the keys do not fit into 64
-//! bits, or a column has another type, arrow's row format is used instead. Dictionary-encoded texts keep a common
+//! integers is many times faster than sorting rows of bytes, and compares no texts. If the keys do not fit into two
+//! such integers, or a column has another type, arrow's row format is used instead. Dictionary-encoded texts keep a common
 //! dictionary until the end.
 //!
 //! Columns are concatenated and reordered one at a time, so that at most one column exists twice in memory.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use arrow::{
     array::{
@@ -23,6 +23,7 @@ use arrow::{
     error::ArrowError,
     row::{RowConverter, SortField},
 };
+use foldhash::HashMap;
 use hypertide_proto::ids::Csn;
 
 use super::{
@@ -167,19 +168,27 @@ fn positions(keys: &[Key], rows: usize) -> Result<Option<UInt32Array>, ArrowErro
     }
     let count = u32::try_from(rows)
         .map_err(|_| ArrowError::ComputeError("more than 2^32 rows to sort at once".into()))?;
-    if let Some(numbered) = Numbered::of(keys, rows) {
-        return Ok(numbered.positions());
+    match Numbered::of(keys, rows) {
+        Some((all, None)) => return Ok(all.positions()),
+        Some((first, Some(rest))) => {
+            return Ok(sorted_positions(first.numbers.into_iter().zip(rest.numbers), count));
+        }
+        None => {}
     }
     let field = |key: &Key| SortField::new_with_options(key.array.data_type().clone(), key.options);
     let converter = RowConverter::new(keys.iter().map(field).collect())?;
     let arrays: Vec<ArrayRef> = keys.iter().map(|key| Arc::clone(&key.array)).collect();
     let converted = converter.convert_columns(&arrays)?;
-    let mut keyed: Vec<_> = converted.iter().zip(0..count).collect();
+    Ok(sorted_positions(converted.iter(), count))
+}
+
+fn sorted_positions(keys: impl Iterator<Item: Ord>, count: u32) -> Option<UInt32Array> {
+    let mut keyed: Vec<_> = keys.zip(0..count).collect();
     if keyed.is_sorted() {
-        return Ok(None);
+        return None;
     }
     keyed.sort_unstable();
-    Ok(Some(keyed.into_iter().map(|(_, position)| position).collect()))
+    Some(keyed.into_iter().map(|(_, position)| position).collect())
 }
 
 /// A number for each row that increases with the sort order.
@@ -191,11 +200,17 @@ struct Numbered {
 }
 
 impl Numbered {
-    /// Computes the numbers of all rows; `None` if the keys do not fit into 64 bits.
-    fn of(keys: &[Key], rows: usize) -> Option<Self> {
-        let mut all = Self { numbers: vec![0; rows], bits: 0 };
+    /// Computes the numbers of the first keys, and those of the keys beyond 64 bits; `None` if these do not fit either.
+    fn of(keys: &[Key], rows: usize) -> Option<(Self, Option<Self>)> {
+        let mut first = Self { numbers: vec![0; rows], bits: 0 };
+        let mut rest = None;
         for key in keys {
             let ranks = Self::of_column(key)?;
+            if rest.is_none() && first.bits + ranks.bits > u64::BITS {
+                rest = Some(ranks);
+                continue;
+            }
+            let all = rest.as_mut().unwrap_or(&mut first);
             all.bits += ranks.bits;
             if all.bits > u64::BITS {
                 return None;
@@ -205,7 +220,7 @@ impl Numbered {
                 *number = number.checked_shl(ranks.bits).unwrap_or(0) | rank;
             }
         }
-        Some(all)
+        Some((first, rest))
     }
 
     fn of_column(key: &Key) -> Option<Self> {
@@ -258,7 +273,7 @@ impl Numbered {
 
     fn of_texts<T: ByteArrayType>(key: &Key) -> Option<Self> {
         let array = key.array.as_bytes_opt::<T>()?;
-        let mut ids: HashMap<&[u8], u32> = HashMap::new();
+        let mut ids: HashMap<&[u8], u32> = HashMap::default();
         let mut last: Option<(&[u8], u32)> = None;
         let mut of_rows: Vec<Option<u32>> = Vec::with_capacity(array.len());
         for text in array.iter() {
@@ -322,9 +337,8 @@ impl Numbered {
             let mask = (1u64 << row_bits) - 1;
             return Some(keyed.into_iter().map(|keyed| (keyed & mask) as u32).collect());
         }
-        let mut keyed: Vec<(u64, u32)> = numbers.into_iter().zip(0..).collect();
-        keyed.sort_unstable();
-        Some(keyed.into_iter().map(|(_, row)| row).collect())
+        let count = numbers.len() as u32;
+        sorted_positions(numbers.into_iter(), count)
     }
 }
 
@@ -434,15 +448,17 @@ mod tests {
                 .zip(order)
                 .map(|(array, by)| Key { array, options: options(by) })
                 .collect();
-            Numbered::of(&keys, rows.len()).map(|numbered| numbered.bits)
+            Numbered::of(&keys, rows.len())
+                .map(|(first, rest)| (first.bits, rest.map(|own| own.bits)))
         };
         let row = |number, text: &str| (Some(number), Some(text.to_owned()), None);
         let order = [by("t", (false, true)), by("n", (false, true))];
         let near = vec![row(1_000_000, "b"), row(1_000_255, "a"), row(1_000_001, "c")];
-        assert_eq!(numbered(&near, &order), Some(2 + 8));
+        assert_eq!(numbered(&near, &order), Some((2 + 8, None)));
         let far = vec![row(i64::MIN, "b"), row(i64::MAX, "a")];
-        assert_eq!(numbered(&far, &order), None);
-        assert_eq!(numbered(&far, &order[1..]), Some(64));
+        assert_eq!(numbered(&far, &order), Some((1, Some(64))));
+        assert_eq!(numbered(&far, &[order.clone(), order.clone()].concat()), None);
+        assert_eq!(numbered(&far, &order[1..]), Some((64, None)));
         assert_eq!(numbered(&near, &[by("f", (false, true))]), None, "booleans are not");
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use hypertide_proto::predicate::{Predicate, Term, Test, Value};
 use hypertide_storage::{
-    Asked, ChunkStore, CompressionSpec, Latest, LatestBy, Scan, ScanRequest, Seen,
+    Asked, ChunkStore, CompressionSpec, Latest, LatestBy, OrderBy, Scan, ScanRequest, Seen,
 };
 
 use crate::support::*;
@@ -54,12 +54,13 @@ fn rest(scan: &mut Scan) -> Vec<Row> {
 
 /// Runs a check for each kind of chunk, each predicate and each snapshot.
 async fn each(mut check: impl FnMut(&ChunkStore, &ScanRequest, Vec<Row>)) {
-    for compressed in [false, true] {
+    let by_device = OrderBy { column: "device".into(), descending: false, nulls_first: false };
+    let indexed = CompressionSpec { segment_by: vec!["device".to_owned()], order_by: vec![] };
+    let only_sorted = CompressionSpec { segment_by: vec![], order_by: vec![by_device] };
+    for compression in [None, Some(indexed), Some(only_sorted)] {
         let dir = tempfile::tempdir().unwrap();
         let store = filled(dir.path()).await;
-        if compressed {
-            let segment_by = vec!["device".to_owned()];
-            let spec = CompressionSpec { segment_by, order_by: vec![] };
+        if let Some(spec) = compression {
             store.compress(hypertide_proto::ids::ChunkId(1), spec).unwrap();
             store.prepare(txn(5), vec![part(1, 0, &rows_of(5, 50))]).await.unwrap();
             store.decide(&[commit(5, 50, &[(1, 40)])]).unwrap();

@@ -1,29 +1,37 @@
 //! The series in a block that no key index covers.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, ops::Range, sync::Arc};
 
 use arrow::{
-    array::{BooleanArray, RecordBatch, UInt64Array},
-    compute::{filter_record_batch, take_arrays},
+    array::{Array as _, ArrayRef, AsArray as _, BinaryArray, RecordBatch, UInt64Array},
+    compute::take_arrays,
+    datatypes::UInt64Type,
 };
 
-use super::{Blocks, Place, RowSelection, assemble};
+use super::{Blocks, Place, RowSelection};
 use crate::{
     Error, exact,
     scan::{ScanStats, latest::encoded_keys},
     store::cache::RowsName,
 };
 
+/// The distinct values of some columns in a block, also those of rows that the scan does not see.
+pub(in crate::scan) struct BlockKeys {
+    pub(in crate::scan) encoded: BinaryArray,
+    /// Positions of the keys that may pass the predicate.
+    pub(in crate::scan) passing: Vec<usize>,
+    /// The rows of each key, if all keys have adjacent rows. The tags of a table that is sorted by their hash do.
+    pub(in crate::scan) runs: Option<Vec<Range<usize>>>,
+}
+
 impl Blocks {
-    /// Returns the distinct values of some columns that may pass the predicate, also those of rows that the scan does not see; `None` if the
-    /// segment lacks a column.
+    /// Returns the keys in these columns; `None` if the segment lacks one.
     pub(in crate::scan) fn distinct_keys(
         &mut self,
         place: &Place,
         names: &[String],
         stats: &mut ScanStats,
-    ) -> Result<Option<RecordBatch>, Error> {
-        let failed = |error| Error::Invalid(format!("cannot list the series of a block: {error}"));
+    ) -> Result<Option<BlockKeys>, Error> {
         let schema = place.segment.schema();
         let positions: Option<Vec<_>> =
             names.iter().map(|name| Some(schema.column_with_name(name)?.0)).collect();
@@ -44,27 +52,47 @@ impl Blocks {
                 });
                 let all = all.collect::<Result<Vec<_>, _>>()?;
                 self.forget(&before);
-                let encoded = encoded_keys(&all)?;
-                let mut known = HashSet::with_hasher(foldhash::fast::RandomState::default());
-                let firsts = (0..).zip(&encoded).filter(|(_, key)| known.insert(*key));
-                let firsts = UInt64Array::from_iter_values(firsts.map(|(row, _)| row));
-                let keys = assemble(
-                    self.chunk,
-                    &name.columns,
-                    take_arrays(&all, &firsts, None).map_err(failed)?,
-                    firsts.len(),
-                )?;
+                let keys = list_keys(&all)?;
                 let bytes = name.memory_bytes(&keys);
                 self.file().caches().rows.put(name, keys.clone(), bytes);
                 keys
             }
         };
+        let (starts, columns) = keys.columns().split_last().expect("the starts follow the keys");
         let mut left = RowSelection::all(keys.num_rows());
-        for term in self.terms.iter() {
-            if let Some(values) = keys.column_by_name(&term.column) {
+        for (name, values) in names.iter().zip(columns) {
+            for term in self.terms.iter().filter(|term| term.column == *name) {
                 left.and(exact::passing(&term.test, values).values());
             }
         }
-        filter_record_batch(&keys, &BooleanArray::new(left.bits(), None)).map(Some).map_err(failed)
+        let rows = place.segment.block_rows(place.block);
+        let runs = (starts.null_count() == 0).then(|| {
+            let starts = starts.as_primitive::<UInt64Type>().values().iter().copied();
+            let ends = starts.clone().skip(1).chain([rows.end - rows.start]);
+            starts.zip(ends).map(|(start, end)| start as usize..end as usize).collect()
+        });
+        let passing = left.bits().set_indices().collect();
+        Ok(Some(BlockKeys { encoded: encoded_keys(columns)?, passing, runs }))
     }
+}
+
+/// Returns the distinct keys. A last column has the first row of each, or NULLs unless all have adjacent rows.
+fn list_keys(columns: &[ArrayRef]) -> Result<RecordBatch, Error> {
+    let encoded = encoded_keys(columns)?;
+    let changes =
+        (0..encoded.len()).filter(|at| *at == 0 || encoded.value(*at) != encoded.value(at - 1));
+    let changes = Vec::from_iter(changes);
+    let mut known = HashSet::with_hasher(foldhash::fast::RandomState::default());
+    let firsts = changes.iter().filter(|at| known.insert(encoded.value(**at)));
+    let firsts = UInt64Array::from_iter_values(firsts.map(|at| *at as u64));
+    let mut keys = take_arrays(columns, &firsts, None).map_err(failed)?;
+    keys.push(Arc::new(match firsts.len() == changes.len() {
+        true => firsts,
+        false => UInt64Array::new_null(firsts.len()),
+    }));
+    RecordBatch::try_from_iter(keys.into_iter().map(|own| ("", own))).map_err(failed)
+}
+
+fn failed(error: arrow::error::ArrowError) -> Error {
+    Error::Invalid(format!("cannot list the series of a block: {error}"))
 }

@@ -3,12 +3,10 @@
 //! The filter follows the replica's commits by their numbers before each use. So it has the rows of every writer, also those
 //! that came by a copy, and flushes, merges and compression do not concern it.
 
-use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
+use foldhash::{HashMap, HashSet};
 use hypertide_proto::{
     ids::{Csn, TxnId},
     predicate::{Predicate, Term, Test, Value},
@@ -90,8 +88,8 @@ impl KeyFilter {
             latest: oldest,
             followed: Csn(0),
             scanned: Csn(0),
-            newest: HashMap::new(),
-            fingerprints: has_late_rows.then(HashSet::new),
+            newest: HashMap::default(),
+            fingerprints: has_late_rows.then(HashSet::default),
             own_parts: BTreeMap::new(),
             charges: [store.inner.memory.take(0), store.inner.key_filters.memory.take(0)],
         })

@@ -6,9 +6,10 @@
 //!
 //! A refused write has no effect, and the statement continues with a search for its keys.
 
-use std::{collections::HashSet, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
+use datafusion::common::HashSet;
 use futures::FutureExt as _;
 use hypertide_runtime::{Error, metrics};
 use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
