@@ -1,6 +1,7 @@
 //! Optimizer of logical plans: DataFusion's rules, without those that bound queries need no more.
 
 mod barrier_bounds;
+mod bucket_bounds;
 mod sort_keys;
 
 use std::sync::Arc;
@@ -29,7 +30,10 @@ use datafusion::{
     },
 };
 
-use self::{barrier_bounds::PushBoundsBelowBarriers, sort_keys::ShortenSortKeys};
+use self::{
+    barrier_bounds::PushBoundsBelowBarriers, bucket_bounds::DeriveBucketBounds,
+    sort_keys::ShortenSortKeys,
+};
 use super::connectives::BalanceConditions;
 use crate::{Error, interrupt::check_interrupt};
 
@@ -63,6 +67,7 @@ fn rules() -> Rules {
             skip: |plan| filters_total(plan) || samples_gaps(plan),
         }),
         Arc::new(PushBoundsBelowBarriers),
+        Arc::new(DeriveBucketBounds),
         Arc::new(BalanceConditions),
         Arc::new(EliminateAggregateDistinct::new()),
         Arc::new(SingleDistinctToGroupBy::new()),
