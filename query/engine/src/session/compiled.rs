@@ -12,6 +12,7 @@ mod cell_values;
 mod compiled_insert;
 mod key_programs;
 mod listed_insert;
+mod name_context;
 mod table_rules;
 pub(crate) mod trigger_value;
 
@@ -27,13 +28,15 @@ use hypertide_planner::{
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, generation_cache::GenerationCache};
 
-use self::table_rules::CompiledRules;
 pub(crate) use self::{
     cell_values::EvaluatedCells,
     compiled_insert::{CompiledInsert, reads_running_clock},
     key_programs::{KeyLookups, KeyProgram, KeyPrograms},
     listed_insert::{InsertTemplate, ListedInsert},
     table_rules::RuleKind,
+};
+use self::{
+    name_context::NameContext, table_rules::CompiledRules, trigger_value::CompiledCondition,
 };
 use super::Frame;
 use crate::Session;
@@ -43,6 +46,8 @@ use crate::Session;
 pub struct CompiledWrites {
     /// Rules by their table, their kind and the text of a style.
     rules: GenerationCache<(TableId, RuleKind, String), Arc<CompiledRules>>,
+    /// Conditions of triggers by their table, their name and the text of a style.
+    conditions: GenerationCache<(TableId, String, String), Arc<CompiledCondition>>,
     /// Keys by their table and the text of a style.
     keys: GenerationCache<(TableId, String), Arc<KeyPrograms>>,
     /// The lookups by these keys, likewise.

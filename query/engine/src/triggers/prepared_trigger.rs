@@ -13,7 +13,7 @@ use hypertide_planner::catalog_function::state_use::SharedState;
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::parser::plpgsql::new_assignments;
-use hypertide_system_catalog::{pg_catalog::oid, trigger_ddl};
+use hypertide_system_catalog::pg_catalog::oid;
 use hypertide_write::writer::Writer;
 use sqlparser::{
     dialect::PostgreSqlDialect,
@@ -59,7 +59,7 @@ pub(super) struct PreparedTrigger {
     pub(super) clauses: TriggerClauses,
     pub(super) facts: TriggerFacts,
     code: Arc<RoutineCode>,
-    condition: Option<TriggerValue>,
+    condition: Option<Arc<TriggerValue>>,
     /// Positions of columns with their values, if the function does nothing but assign these to NEW.
     assignments: Option<Vec<(usize, TriggerValue)>>,
     /// True for a BEFORE trigger that may read or write its own table.
@@ -80,12 +80,7 @@ impl PreparedTrigger {
         if !clauses.arguments.is_empty() && copies_arguments(&function.definition.body) {
             frame.warn(format!("function {} uses TG_ARGV as a whole array, whose subscripts then begin at 1 instead of 0; write TG_ARGV[0:]", function.header.name));
         }
-        let mut condition = None;
-        if let Some(stored) = &trigger.rule.condition {
-            let value = trigger_ddl::parse_condition(&table.columns, stored)?;
-            condition =
-                Some(TriggerValue::bind(&frame.for_stored_text(), table, value, None).await?);
-        }
+        let condition = TriggerValue::of_condition(frame, table, trigger).await?;
         let mut assignments = None;
         if clauses.is_before && clauses.is_for_row && event != TriggerEvent::Delete {
             assignments = bind_assignments(frame, table, function).await;

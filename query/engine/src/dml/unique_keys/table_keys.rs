@@ -86,14 +86,16 @@ impl<'a> TableKeys<'a> {
     pub(crate) fn lookups(&self) -> Option<Arc<KeyLookups>> {
         let Self { table, frame, programs } = self;
         if table.hypertable().is_some()
-            || programs.use_catalog
+            || programs.use_session
             || !frame.ctx.statement().caches_plans
         {
             return None;
         }
         let cache = &frame.engine.compiled.lookups;
         let name = (table.id, frame.text_style().to_string());
-        if let Some(known) = cache.get(&name).filter(|known| known.table == **table) {
+        if let Some(known) = cache.get(&name).filter(|known| known.table == **table)
+            && known.programs.as_ref().is_none_or(|own| Arc::ptr_eq(own, programs))
+        {
             return Some(known);
         }
         let none = RecordBatch::new_empty(table.columns.to_arrow());
@@ -110,7 +112,8 @@ impl<'a> TableKeys<'a> {
             TableLookup::of_rows(table, &keys.collect::<Option<Vec<_>>>()?, &frame.ctx)
         };
         let by_key = table.columns.keys.iter().map(lookup).collect();
-        let lookups = Arc::new(KeyLookups { table: Table::clone(table), by_key });
+        let programs = (!programs.all.is_empty()).then(|| Arc::clone(programs));
+        let lookups = Arc::new(KeyLookups { table: Table::clone(table), programs, by_key });
         cache.insert(name, Arc::clone(&lookups));
         Some(lookups)
     }

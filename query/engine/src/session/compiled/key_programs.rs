@@ -15,6 +15,7 @@ use hypertide_sql::{
 };
 use hypertide_system_catalog::row_expression::KeyTexts;
 
+use super::NameContext;
 use crate::session::{Frame, frame::CatalogUse, plan_query};
 
 /// The programs of the keys that are partial or computed.
@@ -23,8 +24,10 @@ pub(crate) struct KeyPrograms {
     pub(crate) all: Vec<KeyProgram>,
     /// The definition that they belong to.
     columns: Option<TableSchema>,
-    /// True if they depend on types or routines of users, which change without the table. A call belongs to its session.
-    pub(crate) use_catalog: bool,
+    /// Set if they depend on types or routines of users, which change without the table.
+    names: Option<NameContext>,
+    /// True if they call a function that belongs to their session.
+    pub(crate) use_session: bool,
 }
 
 /// The lookups of a table's rows by unique keys.
@@ -32,6 +35,8 @@ pub(crate) struct KeyPrograms {
 pub(crate) struct KeyLookups {
     /// The definition that they belong to.
     pub(crate) table: Table,
+    /// The programs of its computed keys.
+    pub(crate) programs: Option<Arc<KeyPrograms>>,
     /// `None` for a key whose values data nodes cannot test.
     pub(crate) by_key: Vec<Option<TableLookup>>,
 }
@@ -51,7 +56,9 @@ impl KeyPrograms {
         let cache = frame.ctx.statement().caches_plans.then_some(&frame.engine.compiled.keys);
         let name = (table.id, frame.text_style().to_string());
         let known = cache.and_then(|cache| cache.get(&name));
-        if let Some(known) = known.filter(|own| own.columns.as_ref() == Some(&table.columns)) {
+        if let Some(known) = known.filter(|own| own.columns.as_ref() == Some(&table.columns))
+            && known.names.as_ref().is_none_or(|names| names.holds_in(frame))
+        {
             return Ok(known);
         }
         // A frame of its own tells what these expressions alone need of the catalog.
@@ -60,9 +67,11 @@ impl KeyPrograms {
         for key in table.columns.keys.iter().filter(|key| !key.is_total()) {
             all.push(KeyProgram::new(&own, table, key).await?);
         }
-        let use_catalog = own.catalog_use() != CatalogUse::None;
-        let programs = Arc::new(Self { all, columns: Some(table.columns.clone()), use_catalog });
-        if let Some(cache) = cache.filter(|_| !use_catalog) {
+        let use_session = own.catalog_use() == CatalogUse::Content;
+        let names = (own.catalog_use() != CatalogUse::None).then(|| NameContext::of(frame));
+        let programs =
+            Arc::new(Self { all, columns: Some(table.columns.clone()), names, use_session });
+        if let Some(cache) = cache.filter(|_| !use_session) {
             cache.insert(name, Arc::clone(&programs));
         }
         Ok(programs)

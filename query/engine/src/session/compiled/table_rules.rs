@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::{Catalog, CatalogScope, Table, UserType};
+use hypertide_meta::catalog::{Table, UserType};
 use hypertide_planner::{compiled_expression::CompiledQuery, stored_table::StoredTable};
 use hypertide_proto::schema::TableSchema;
 use hypertide_runtime::Error;
@@ -11,12 +11,11 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_system_catalog::{
-    routine_ddl::reachable_objects, row_expression, search_path::SearchPath,
-    user_types::types_of_table,
+    routine_ddl::reachable_objects, row_expression, user_types::types_of_table,
 };
 use sqlparser::ast::{Expr, Ident};
 
-use super::or_planned;
+use super::{NameContext, or_planned};
 use crate::session::{Frame, plan_query::bind};
 
 /// The rules of a table that are evaluated together.
@@ -36,29 +35,10 @@ pub(super) struct CompiledRules {
     columns: TableSchema,
     /// The enums whose labels they may hold, and the domains.
     types: Vec<UserType>,
-    /// If they call routines: the definitions of the catalog, and the context in which their bodies were inlined.
-    definitions: Option<(Catalog, NameContext)>,
+    /// If they call routines: the context in which their bodies were inlined.
+    definitions: Option<NameContext>,
     /// `None` if they need a plan.
     query: Option<Arc<CompiledQuery>>,
-}
-
-/// The facts of a session that decide what the names in a quoted body mean.
-#[derive(Debug, PartialEq, Eq)]
-struct NameContext {
-    path: SearchPath,
-    /// The search skips the schemas that it may not use.
-    role: String,
-    scope: CatalogScope,
-}
-
-impl NameContext {
-    fn of(frame: &Frame) -> Self {
-        Self {
-            path: frame.path.clone(),
-            role: frame.rights.name().to_owned(),
-            scope: frame.engine.scope(),
-        }
-    }
 }
 
 impl RuleKind {
@@ -105,9 +85,7 @@ impl RuleKind {
         let catalog = &frame.snapshot.image.catalog;
         if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns)
             && known.types.iter().all(|own| catalog.user_type(own.id) == Some(own))
-            && known.definitions.as_ref().is_none_or(|(known, names)| {
-                known.has_definitions_of(catalog) && *names == NameContext::of(frame)
-            })
+            && known.definitions.as_ref().is_none_or(|names| names.holds_in(frame))
         {
             return known.query.clone();
         }
@@ -117,8 +95,7 @@ impl RuleKind {
         let rules = CompiledRules {
             columns: table.columns.clone(),
             types: types_of_table(catalog, table).cloned().collect(),
-            definitions: (!called.is_empty())
-                .then(|| (catalog.only_definitions(), NameContext::of(frame))),
+            definitions: (!called.is_empty()).then(|| NameContext::of(frame)),
             query: query.clone(),
         };
         cache.insert(key, Arc::new(rules));

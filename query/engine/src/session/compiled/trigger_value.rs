@@ -7,15 +7,17 @@ use arrow::{
     compute::concat,
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Table, Trigger};
 use hypertide_planner::{compiled_expression::CompiledQuery, stored_table::StoredTable};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{Binder, Environment, statement::Returning};
+use hypertide_system_catalog::trigger_ddl::parse_condition;
 use sqlparser::{ast::Expr, tokenizer::Location};
 
-use super::or_planned;
+use super::{NameContext, or_planned};
 use crate::session::{
     Frame,
+    frame::CatalogUse,
     plan_query::{bind, literal_texts, plan_bound},
 };
 
@@ -27,6 +29,13 @@ pub(crate) struct TriggerValue {
     compiled: Option<CompiledQuery>,
     /// The places of its literals of dates and times, with texts that have the same values in every session.
     pub(crate) literals: Vec<(Location, String)>,
+}
+
+/// The WHEN of a trigger, for all sessions.
+#[derive(Debug)]
+pub(super) struct CompiledCondition {
+    names: NameContext,
+    value: Arc<TriggerValue>,
 }
 
 impl TriggerValue {
@@ -48,6 +57,42 @@ impl TriggerValue {
             Ok(Self { bound, compiled, literals: literal_texts(literals, owned.zone)? })
         })
         .await
+    }
+
+    /// Returns the WHEN of a trigger, if it has one.
+    pub(crate) async fn of_condition(
+        frame: &Frame,
+        table: &Table,
+        trigger: &Trigger,
+    ) -> Result<Option<Arc<Self>>, Error> {
+        let Some(stored) = &trigger.rule.condition else { return Ok(None) };
+        let is_current = frame.snapshot.image.catalog.table(table.id) == Some(table);
+        let cache = (is_current && frame.ctx.statement().caches_plans)
+            .then_some(&frame.engine.compiled.conditions);
+        let key = (table.id, trigger.name.clone(), frame.text_style().to_string());
+        if let Some(known) =
+            cache.and_then(|own| own.get(&key)).filter(|own| own.names.holds_in(frame))
+        {
+            return Ok(Some(Arc::clone(&known.value)));
+        }
+        let own = frame.for_stored_text().with_own_catalog_use();
+        let value = Arc::new(
+            Self::bind(&own, table, parse_condition(&table.columns, stored)?, None).await?,
+        );
+        frame.note_catalog_use(own.catalog_use());
+        if let Some(cache) = cache
+            && value.compiled.is_some()
+            && own.catalog_use() < CatalogUse::Content
+        {
+            cache.insert(
+                key,
+                Arc::new(CompiledCondition {
+                    names: NameContext::of(frame),
+                    value: Arc::clone(&value),
+                }),
+            );
+        }
+        Ok(Some(value))
     }
 
     /// Computes the values for at least one row.

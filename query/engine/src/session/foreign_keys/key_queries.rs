@@ -198,7 +198,8 @@ async fn look_up_parents(
     let lookups =
         cache.get(&name).filter(|known| known.table == *link.parent).unwrap_or_else(|| {
             let by_key = vec![TableLookup::of_columns(link.parent, &columns, &frame.ctx)];
-            let lookups = Arc::new(KeyLookups { table: link.parent.clone(), by_key });
+            let lookups =
+                Arc::new(KeyLookups { table: link.parent.clone(), programs: None, by_key });
             cache.insert(name, Arc::clone(&lookups));
             lookups
         });

@@ -1,0 +1,34 @@
+//! The validity of a compiled part of a table that names types or routines.
+
+use hypertide_meta::catalog::{Catalog, CatalogScope};
+use hypertide_system_catalog::search_path::SearchPath;
+
+use crate::session::Frame;
+
+/// The facts that decide what the names in a stored text, and in the bodies that it calls, mean.
+#[derive(Debug)]
+pub(super) struct NameContext {
+    definitions: Catalog,
+    path: SearchPath,
+    /// The search skips the schemas that it may not use.
+    role: String,
+    scope: CatalogScope,
+}
+
+impl NameContext {
+    pub(super) fn of(frame: &Frame) -> Self {
+        Self {
+            definitions: frame.snapshot.image.catalog.only_definitions(),
+            path: frame.path.clone(),
+            role: frame.rights.name().to_owned(),
+            scope: frame.engine.scope(),
+        }
+    }
+
+    pub(super) fn holds_in(&self, frame: &Frame) -> bool {
+        self.path == frame.path
+            && self.role == frame.rights.name()
+            && self.scope == frame.engine.scope()
+            && self.definitions.has_definitions_of(&frame.snapshot.image.catalog)
+    }
+}
