@@ -26,6 +26,8 @@ usage: scripts/bench.sh [PART] [OPTION...]
   large    peak memory of each node for a COPY of 5 GB and UPDATEs of 10 million rows
   archive  lag, cost and size of the archive, reads of cold chunks, and the rate of a restore
   collectors  line protocol, remote write and PromQL
+  line_queries  the queries of TSBS on a table of line protocol, and on one that is hashed by host
+  sample_bytes  bytes for a sample of node_exporter
 
 `scripts/bench.sh PART --help` lists the options of a part; `all` takes --baseline, --alone and --page.
 HYPERTIDE_BIN names a binary to measure instead of building one.
@@ -35,7 +37,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | ageing | archive | collectors | everyday | history | keys | large | rtabench | scale | soak | tpcb) programs=("$1") && shift ;;
+loads | ingest | ageing | archive | collectors | everyday | history | keys | large | line_queries | rtabench | sample_bytes | scale | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

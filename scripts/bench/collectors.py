@@ -16,6 +16,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
@@ -80,18 +81,23 @@ def send(address: str, path: str, bodies: list[bytes], connections: int) -> floa
     return time.monotonic() - began
 
 
-def fetch(address: str, path: str) -> bytes:
-    with urlopen(f"http://{address}{path}", timeout=servers.COMMAND_SECONDS_MAX) as answer:
+def fetch(address: str, path: str, body: bytes | None = None) -> bytes:
+    with urlopen(f"http://{address}{path}", body, timeout=servers.COMMAND_SECONDS_MAX) as answer:
         return bytes(answer.read())
 
 
-def start_peer(program: str, cleanup: ExitStack) -> str:
-    directory = cleanup.enter_context(tempfile.TemporaryDirectory())
+def free_address() -> str:
     with socket.create_server(("127.0.0.1", 0)) as unused:
-        address = f"127.0.0.1:{unused.getsockname()[1]}"
+        return f"127.0.0.1:{unused.getsockname()[1]}"
+
+
+def start_peer(program: str, directory: Path, cleanup: ExitStack, config: dict[str, object] | None = None) -> str:
+    address = free_address()
     options = [f"-httpListenAddr={address}", f"-storageDataPath={directory}", "-search.disableCache"]
     if program == "prometheus":
-        options = [f"--web.listen-address={address}", f"--storage.tsdb.path={directory}", "--config.file=/dev/null", "--web.enable-remote-write-receiver"]
+        (directory / "config").write_text(json.dumps(config or {}))
+        options = [f"--web.listen-address={address}", f"--storage.tsdb.path={directory}", f"--config.file={directory}/config",
+                   "--web.enable-remote-write-receiver", "--web.enable-admin-api"]
     cleanup.callback(cleanup.enter_context(subprocess.Popen([program, *options], stderr=subprocess.DEVNULL)).kill)
     for _ in range(300):
         try:
@@ -127,7 +133,8 @@ def main() -> None:
     for program, own in figures.items():
         with ExitStack() as cleanup:
             server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup, 1) if program == "Hypertide" else None
-            address = servers.read_endpoints(server.directory, "http")["a1"] if server else start_peer(program, cleanup)
+            directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+            address = servers.read_endpoints(server.directory, "http")["a1"] if server else start_peer(program, directory, cleanup)
             send(address, "/api/v1/write", history, 1)
             if program == "victoria-metrics":
                 fetch(address, "/internal/force_flush")

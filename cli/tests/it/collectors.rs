@@ -8,7 +8,10 @@ use std::{
 use hypertide_proto::tls::TlsClient;
 use serde_json::{Value, json};
 
-use crate::{applications::answer, cluster::Cluster};
+use crate::{
+    applications::answer,
+    cluster::{Cluster, hypertide, succeed},
+};
 
 /// Posts a body, and returns the status and the body of the answer. Like a collector, it repeats a request after 503.
 fn post(http: &str, target: &str, headers: &str, body: impl AsRef<[u8]>) -> (u16, String) {
@@ -91,6 +94,12 @@ async fn lines_are_stored_once_and_a_bad_one_costs_only_itself() {
         post(&http, "/api/v3/write_lp?db=farm&accept_partial=false", "", lines),
         400,
         &["own other=1"],
+    );
+    let checked = "own v=1 1000\nown v=2 2000\nown v=0 3000\nown v=4 4000";
+    expect_answer(
+        post(&http, "/api/v3/write_lp?db=farm&accept_partial=false", "", checked),
+        400,
+        &["own v=0", "violates check"],
     );
     assert_eq!(answer(&client, "TABLE farm.own").await, "");
     expect_answer(write(lines), 400, &["line 2: new row", "line 3: column", "dropped=2"]);
@@ -246,6 +255,31 @@ async fn samples_of_all_protocols_answer_promql() {
     assert_eq!(answer(&client, "TRUNCATE prometheus.series, prometheus.samples").await, "");
     expect_answer(write("hits,host=h1 value=1 86700"), 204, &[]);
     assert_eq!(count(), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_of_the_view_reads_the_series_of_its_days() {
+    let cluster = Cluster::start(1, 1);
+    let (http, client) = (cluster.endpoint("a1", "http"), cluster.connect("a1").await);
+    let lines = String::from_iter((0..5).map(|day| format!("m value={day} {}\n", day * 24 + 9)));
+    expect_answer(post(&http, "/write?db=prometheus&precision=h", "", lines), 204, &[]);
+    let sql = "SELECT value FROM prometheus.metrics WHERE time > '1970-01-02 08:00Z' AND time < '1970-01-03 10:00Z' ORDER BY 1";
+    assert_eq!(answer(&client, sql).await, "1 2");
+    let plan = answer(&client, &format!("EXPLAIN {sql}")).await;
+    assert!(plan.contains("read=4 excluded=6"), "{plan}");
+    // Grafana sends these milliseconds in place of seconds.
+    assert_eq!(
+        read_api(&http, "query_exemplars", "query=test&start=1798799320000&end=1798799320001"),
+        json!([])
+    );
+
+    for target in ["write?db=sent", "api/v1/write"] {
+        let words = format!("bench send http://{http}/{target} --rows 25 --hosts 2 --batch 10");
+        succeed(hypertide().args(words.split(' ')));
+    }
+    let equal = "SELECT count(*) FROM sent.cpu JOIN prometheus.metrics USING (time)
+        WHERE (metric, labels ->> 'hostname', value) = ('cpu_usage_idle', hostname, usage_idle)";
+    assert_eq!(answer(&client, equal).await, "25");
 }
 
 #[tokio::test(flavor = "multi_thread")]

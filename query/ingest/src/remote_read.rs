@@ -72,15 +72,25 @@ pub fn decode(body: &[u8], limits: &IngestLimits) -> Result<Vec<ReadQuery>, Body
 pub fn encode(results: Vec<Vec<ReadSeries>>) -> Result<Vec<u8>, BodyError> {
     let mut out = Vec::new();
     for result in results {
-        put_message(&mut out, 1, |out| {
-            for series in result {
-                put_message(out, 1, |out| put_series(out, &series));
-            }
-        });
+        put_message(&mut out, 1, |out| put_result(out, &result));
     }
-    let compressed = snap::raw::Encoder::new().compress_vec(&out);
-    compressed
-        .map_err(|error| BodyError::TooLarge(format!("cannot compress the response: {error}")))
+    compress(&out)
+}
+
+/// Encodes and compresses a request of remote write 1.0, which has the layout of one result.
+pub fn encode_write(series: &[ReadSeries]) -> Result<Vec<u8>, BodyError> {
+    let mut out = Vec::new();
+    put_result(&mut out, series);
+    compress(&out)
+}
+
+fn compress(message: &[u8]) -> Result<Vec<u8>, BodyError> {
+    let compressed = snap::raw::Encoder::new().compress_vec(message);
+    compressed.map_err(|error| BodyError::TooLarge(format!("cannot compress the series: {error}")))
+}
+
+fn put_result(out: &mut Vec<u8>, series: &[ReadSeries]) {
+    series.iter().for_each(|own| put_message(out, 1, |out| put_series(out, own)));
 }
 
 fn put_series(out: &mut Vec<u8>, series: &ReadSeries) {

@@ -25,7 +25,7 @@ pub use labels::{LabelMatcher, LabelSet};
 pub use plan::PromqlQuery;
 pub use selection::{SelectedData, SeriesSamples, SeriesSelection};
 pub use syntax::parse_selector;
-pub use time::{StepRange, parse_duration_ms, parse_time_ms};
+pub use time::{StepRange, parse_bound_ms, parse_duration_ms, parse_time_ms};
 
 /// Bits of the NaN that marks the end of a series.
 pub const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;

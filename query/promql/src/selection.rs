@@ -1,7 +1,5 @@
 //! The data that a query asks its caller for.
 
-use std::collections::BTreeSet;
-
 use crate::{
     LabelMatcher, LabelSet, NativeHistogram, SeriesProgram, StepPartial, labels::LabelGrouping,
 };
@@ -23,14 +21,6 @@ impl SeriesSelection {
     /// Returns the labels under which the partial of a series is merged and returned.
     pub fn group_of(&self, labels: &LabelSet) -> LabelSet {
         self.grouping.as_ref().map_or_else(|| labels.clone(), |grouping| grouping.group_of(labels))
-    }
-
-    /// Returns true if there is a program, and no two series have the same labels.
-    ///
-    /// Series that differ only by name are safe, since names stay until the query ends.
-    pub fn can_push<'a>(&self, mut series: impl Iterator<Item = &'a LabelSet>) -> bool {
-        let mut seen = BTreeSet::new();
-        self.program.is_some() && series.all(|labels| seen.insert(labels))
     }
 }
 

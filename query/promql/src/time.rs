@@ -126,9 +126,17 @@ pub fn parse_duration_ms(text: &str) -> Result<i64> {
 
 /// Parses seconds since 1970, or RFC 3339.
 pub fn parse_time_ms(text: &str) -> Result<i64> {
+    parse_bound_ms(text).and_then(check_time)
+}
+
+/// Like [`parse_time_ms`], for an end of a search, which may lie at any distance.
+pub fn parse_bound_ms(text: &str) -> Result<i64> {
     let date = || Some(chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis());
     match parse_seconds(text).or_else(date) {
-        Some(time_ms) => check_time(time_ms),
+        Some(time_ms) => Ok(time_ms),
+        // Prometheus' client for Go sends these for open ends.
+        None if text == "-292273086-05-16T16:47:06Z" => Ok(i64::MIN),
+        None if text == "292277025-08-18T07:12:54.999999999Z" => Ok(i64::MAX),
         None => bad_data(format!("{text:?} is not a time; write seconds since 1970, or RFC 3339")),
     }
 }

@@ -103,7 +103,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn metrics_per_second(loaded: &Loaded) -> String {
+pub(super) fn metrics_per_second(loaded: &Loaded) -> String {
     format!("{:.0} metrics/s", loaded.rows_per_second() * METRICS.len() as f64)
 }
 

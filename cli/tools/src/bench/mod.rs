@@ -10,6 +10,7 @@ mod generate;
 mod ingest;
 mod load;
 mod query;
+mod send;
 mod update;
 mod usage;
 
@@ -27,6 +28,11 @@ pub enum Verb {
     /// With --dir, the processor time and peak memory of the nodes are printed, too. COPY works with any server of the
     /// PostgreSQL protocol: give its address with --pg, create the table yourself, and add --existing.
     Load(load::Args),
+    /// Send generated rows as a collector does, and print the rows per second.
+    ///
+    /// Line protocol gives one line for each row, and remote write ten samples. All requests are encoded in memory before the
+    /// measured time. Any server that takes the protocol without TLS or a login will do.
+    Send(send::Args),
     /// Run benchmark queries over the loaded rows, and print their execution times.
     Query(query::Args),
     /// Update single rows of an ordinary table, and print the updates per second and all errors.
@@ -42,6 +48,7 @@ pub async fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Gen(args) => generate::run(&args),
         Verb::Load(args) => load::run(args).await,
+        Verb::Send(args) => send::run(args).await,
         Verb::Query(args) => query::run(args).await,
         Verb::Update(args) => update::run(args).await,
         Verb::Chunks(args) => chunks::run(args).await,

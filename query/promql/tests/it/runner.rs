@@ -129,7 +129,7 @@ impl ScriptDatabase {
             found.push(series);
         }
         let has_histograms = found.iter().any(|series| !series.histograms.is_empty());
-        if !pushes || has_histograms || !selection.can_push(found.iter().map(|s| &s.labels)) {
+        if !pushes || has_histograms || selection.program.is_none() {
             return Ok(SelectedData::Samples(found));
         }
         self.has_pushed.update(|has| has || !found.is_empty());

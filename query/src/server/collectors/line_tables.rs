@@ -38,6 +38,9 @@ pub(super) struct TableLayout<'a> {
     /// Names, and the kinds that they take. The columns of a user's own table read all values as texts.
     pub(super) columns: Vec<(String, Option<ValueKind>)>,
     positions: HashMap<String, usize>,
+    /// For each column, the number of the last line that gave it a value, counted from 1.
+    last_lines: Vec<usize>,
+    lines: usize,
     columns_max: usize,
     /// The reason why the role can add no column.
     denial: Option<Error>,
@@ -103,6 +106,8 @@ impl<'a> TableLayout<'a> {
             own_time: None,
             columns: Vec::new(),
             positions: HashMap::new(),
+            last_lines: Vec::new(),
+            lines: 0,
             columns_max,
             denial: None,
         };
@@ -149,13 +154,15 @@ impl<'a> TableLayout<'a> {
         places: &mut Vec<usize>,
     ) -> Result<(), Error> {
         let (width, start) = (self.columns.len(), places.len());
+        self.lines += 1;
         let placed = cells.iter().try_for_each(|cell| {
             let place = self.place_cell(
                 &keys[cell.key as usize],
                 cell.value,
                 &mut known[cell.key as usize],
-                &places[start..],
             )?;
+            self.last_lines.resize(self.columns.len(), 0);
+            self.last_lines[place] = self.lines;
             places.push(place);
             Ok(())
         });
@@ -172,12 +179,11 @@ impl<'a> TableLayout<'a> {
         key: &str,
         value: CellValue,
         known: &mut Option<usize>,
-        taken: &[usize],
     ) -> Result<usize, Error> {
         let kind = ValueKind::of_value(value);
         let fits = |own: &Self, at: usize| {
             own.columns[at].1.is_some_and(|kind| own.own_time.is_some() || kind.takes(value))
-                && !taken.contains(&at)
+                && own.last_lines.get(at) != Some(&own.lines)
         };
         let mut at = match *known {
             Some(at) => at,

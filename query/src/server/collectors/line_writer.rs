@@ -109,9 +109,10 @@ pub(super) async fn write_lines(
             writes.push((own, fate, filter_record_batch(&own.rows, &chosen)?));
         }
     }
+    let is_trial = parts.iter().any(|own| own.is_trial);
     if parts.iter().any(WritePart::is_spoiled) {
         return Ok(());
-    } else if writes.len() > 1 {
+    } else if writes.len() > 1 || is_trial {
         session.begin_together();
     }
     for (own, fate, rows) in writes {
@@ -122,6 +123,10 @@ pub(super) async fn write_lines(
             }
             _ => append(session, &own.table, rows, ExistingKeys::Skip).await?,
         }
+    }
+    if is_trial {
+        run_sql(session, "SET CONSTRAINTS ALL IMMEDIATE", Vec::new(), &mut |_| Ok(())).await?;
+        return Box::pin(session.abandon_together()).await;
     }
     Box::pin(session.end_together()).await
 }

@@ -59,6 +59,8 @@ pub(super) struct WritePart {
     pub(super) write: Arc<DecodedWrite>,
     pub(super) range: Range<usize>,
     pub(super) outcome: WriteOutcome,
+    /// True if its lines are rolled back in any case.
+    pub(super) is_trial: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -186,13 +188,13 @@ impl GroupWriter {
                 Ok(()) => outcome.add(part.outcome),
                 Err(error) if !is_about_rows(&error) || points == 0 => return Err(error),
                 Err(error) if end - start == 1 || part.write.is_atomic => {
-                    let is_line =
-                        end - start == 1 && matches!(part.write.points, DecodedPoints::Lines(..));
-                    outcome.refused.add(
-                        points,
-                        if is_line { start as u32 } else { 0 },
-                        &error.message,
-                    );
+                    let (line, error) = match part.write.points {
+                        DecodedPoints::Lines(..) => {
+                            Box::pin(self.find_failing_line(part, error)).await?
+                        }
+                        DecodedPoints::Samples(_) => (0, error),
+                    };
+                    outcome.refused.add(points, line as u32, &error.message);
                 }
                 // The sender must learn the cause before its own wait ends.
                 Err(error) if began.elapsed() > WRITE_TIMEOUT * 2 / 3 => {
@@ -211,6 +213,28 @@ impl GroupWriter {
             }
         }
         Ok(outcome)
+    }
+
+    /// Returns the first line with which a part fails, and its error. Stores nothing.
+    async fn find_failing_line(
+        &mut self,
+        mut part: WritePart,
+        mut cause: Error,
+    ) -> Result<(usize, Error), Error> {
+        let mut suspects = part.range.clone();
+        part.is_trial = true;
+        while suspects.len() > 1 {
+            part.range.end = suspects.start.midpoint(suspects.end);
+            match self.write_parts(std::slice::from_mut(&mut part)).await {
+                Ok(()) => suspects.start = part.range.end,
+                Err(error) if is_about_rows(&error) => {
+                    suspects.end = part.range.end;
+                    cause = error;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((suspects.start, cause))
     }
 
     /// Writes parts in one transaction, and sets their outcomes.
@@ -234,7 +258,9 @@ impl GroupWriter {
             };
             session.take_notices();
             let Err(error) = result else {
-                metrics::ingest_committed();
+                if !parts.iter().any(|own| own.is_trial) {
+                    metrics::ingest_committed();
+                }
                 return Ok(());
             };
             Box::pin(session.abandon_together()).await?;
@@ -303,6 +329,7 @@ impl WritePart {
         Self {
             write: Arc::clone(write),
             range: 0..write.points.end(),
+            is_trial: false,
             outcome: WriteOutcome::default(),
         }
     }

@@ -13,8 +13,8 @@ use hypertide_ingest::{
     remote_read::{self, ReadQuery, ReadSeries},
 };
 use hypertide_promql::{
-    LabelMatcher, LabelSet, PromqlError, PromqlQuery, StepRange, format_value, parse_duration_ms,
-    parse_selector, parse_time_ms,
+    LabelMatcher, LabelSet, PromqlError, PromqlQuery, StepRange, format_value, parse_bound_ms,
+    parse_duration_ms, parse_selector, parse_time_ms,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::quoting::standard_literal;
@@ -244,8 +244,8 @@ impl ListRequest {
             kind,
             selectors,
             range_ms: [
-                read_parameter(call, "start", parse_time_ms)?.unwrap_or(i64::MIN),
-                read_parameter(call, "end", parse_time_ms)?.unwrap_or(i64::MAX),
+                read_parameter(call, "start", parse_bound_ms)?.unwrap_or(i64::MIN),
+                read_parameter(call, "end", parse_bound_ms)?.unwrap_or(i64::MAX),
             ],
             metric: call.parameter("metric").map(str::to_owned),
             limit: read_limit(call, "limit")?.unwrap_or(usize::MAX),

@@ -38,8 +38,7 @@ impl SeriesReader {
         let fits = self.script.session.settings().on("hypertide.enable_pushdown")
             && found.labels.iter().all(|own| is_delta(own) == are_deltas)
             && ids.len() == found.labels.len()
-            && found.places.iter().all(|((id, _), at)| ids.get(id) == Some(at))
-            && selection.can_push(found.labels.iter());
+            && found.places.iter().all(|((id, _), at)| ids.get(id) == Some(at));
         if !fits || self.shares_ids(found).await? {
             return Ok(None);
         }

@@ -2,10 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "series are numbered by their positions")]
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-};
+use std::{collections::BTreeSet, fmt::Write as _};
 
 use arrow::{
     array::{Array as _, ArrowPrimitiveType, AsArray as _, RecordBatch},
@@ -112,7 +109,7 @@ impl SeriesReader {
                     .expect("it is memory");
             }
         }
-        let (mut positions, mut places) = (BTreeMap::new(), HashMap::new());
+        let (mut positions, mut places) = (HashMap::new(), HashMap::new());
         self.query(&sql, |rows| {
             let mut bytes = 0;
             for (row, (id, day)) in ids_and_times(rows).enumerate() {
