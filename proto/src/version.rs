@@ -45,8 +45,10 @@ impl ClusterVersion {
     pub const ARCHIVE: Self = Self(10);
     /// Row security, notifications, composite types, aggregates of users, ranges and bit strings.
     pub const APPLICATIONS: Self = Self(11);
+    /// Domains as attributes of composite types.
+    pub const DOMAIN_ATTRIBUTES: Self = Self(12);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::APPLICATIONS;
+    pub const CURRENT: Self = Self::DOMAIN_ATTRIBUTES;
 
     /// Returns the version after this one.
     #[must_use]

@@ -69,7 +69,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_aggregate", None, Any, &FromImage(routines::aggregates)),
     table(PG_CATALOG, "pg_am", None, Any, &FromImage(database::access_methods)),
     table(PG_CATALOG, "pg_attrdef", None, Any, &FromImage(attributes::defaults)),
-    table(PG_CATALOG, "pg_attribute", Some(1249), Any, &FromSession(attributes::attributes)),
+    table(PG_CATALOG, "pg_attribute", Some(1249), Any, &attributes::AttributeSource),
     table(PG_CATALOG, "pg_auth_members", None, Any, &FromImage(roles::members)),
     table(PG_CATALOG, "pg_authid", Some(1260), Define, &FromImage(roles::authid)),
     table(PG_CATALOG, "pg_available_extension_versions", None, Any, &FromImage(extensions::versions)),

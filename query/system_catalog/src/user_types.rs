@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 use arrow::array::ArrayRef;
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, Relation, StoredText, Table, TextPlace, UserType},
+    catalog::{Catalog, Relation, StoredText, Table, TextPlace, TypeAttribute, UserType},
 };
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_runtime::Error;
@@ -105,6 +105,12 @@ impl<'a> UserTypes<'a> {
         };
         self.check_dimensions(named)?;
         let base = self.base_type(named);
+        if self.has_domain_attributes(base) {
+            return Err(Error::unsupported(
+                "storing a composite type that has a domain as an attribute",
+            )
+            .with_hint("Give the attribute the base type of the domain."));
+        }
         let own =
             self.to_column(base).filter(|_| base == PgType::VARCHAR || named.enum_id().is_some());
         Ok(own.map_or_else(|| column_type(sql_type), Ok)?)
@@ -115,7 +121,7 @@ impl<'a> UserTypes<'a> {
         let varchar = ColumnType::UNLIMITED_VARCHAR;
         match base == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
             true => Some(varchar),
-            false => base.to_column(),
+            false => base.to_column().filter(|_| !self.has_domain_attributes(base)),
         }
     }
 
@@ -346,6 +352,11 @@ pub fn may_name(catalog: &Catalog, stored: &StoredText, own: &UserType) -> bool 
     !name_spans(catalog, stored, own).is_ok_and(|spans| spans.is_empty())
 }
 
+/// Returns the declared type of an attribute.
+pub fn attribute_type(own: &TypeAttribute) -> PgType {
+    own.domain.map_or_else(|| PgType::of_column(own.column_type), PgType::of)
+}
+
 /// Returns the composite types of the database. Each also is a relation in `pg_class`.
 pub(crate) fn composite_types(catalog: &Catalog) -> impl Iterator<Item = &UserType> {
     catalog.user_types().filter(|own| !own.attributes().is_empty())
@@ -405,7 +416,11 @@ pub(super) fn type_statements(catalog: &Catalog, own: &UserType) -> Vec<String> 
         Some(domain) => domains::create_statements(catalog, own, domain),
         None if !own.attributes().is_empty() => {
             let attributes = own.attributes().iter().map(|own| {
-                format!("{} {}", quoted(&own.name), declared_name(catalog, own.column_type))
+                let type_name = match own.domain {
+                    Some(oid) => sql_name(catalog, PgType::of(oid)),
+                    None => declared_name(catalog, own.column_type),
+                };
+                format!("{} {type_name}", quoted(&own.name))
             });
             let attributes = attributes.collect::<Vec<_>>().join(", ");
             vec![format!("CREATE TYPE IF NOT EXISTS {name} AS ({attributes})")]

@@ -493,8 +493,12 @@ impl ObjectChange {
                     ..properties
                 }
             }
-            Self::Type(TypeChange::Create { kind: TypeKind::Composite(_), .. }) => {
-                CommandProperties { since: ClusterVersion::APPLICATIONS, ..properties }
+            Self::Type(TypeChange::Create { kind: TypeKind::Composite(attributes), .. }) => {
+                let since = match attributes.iter().any(|own| own.domain.is_some()) {
+                    true => ClusterVersion::DOMAIN_ATTRIBUTES,
+                    false => ClusterVersion::APPLICATIONS,
+                };
+                CommandProperties { since, ..properties }
             }
             Self::Routine(RoutineChange::Create { definition, .. })
                 if definition.aggregate.is_some() =>

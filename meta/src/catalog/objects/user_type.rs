@@ -48,8 +48,11 @@ pub enum TypeKind {
 pub struct TypeAttribute {
     /// Name.
     pub name: String,
-    /// Type.
+    /// Type of its values.
     pub column_type: ColumnType,
+    /// OID of the domain, or of its arrays, with which it is declared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<u32>,
 }
 
 /// A change of a type.
@@ -137,7 +140,9 @@ impl UserType {
 
     /// Returns the ids of the users' types that its attributes have.
     pub fn attribute_types(&self) -> impl Iterator<Item = TableId> {
-        self.attributes().iter().filter_map(|own| Some(own.column_type.enum_oid()?.id))
+        self.attributes().iter().filter_map(|own| {
+            Some(own.domain.map_or(own.column_type.enum_oid(), EnumOid::of_oid)?.id)
+        })
     }
 
     /// Returns the names of the columns of a relation that have the type or arrays of it.
@@ -350,4 +355,18 @@ fn check_values(row: &UserType) -> Result<(), Reject> {
         && labels.len() <= LABELS_MAX
         && labels.is_sorted_by(|one, next| one.key < next.key);
     if are_valid { Ok(()) } else { Err(row.changed_concurrently()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attribute_without_a_domain_has_the_bytes_of_cluster_version_11() {
+        let stored = b"\x82\xa4name\xa1a\xabcolumn_type\xa4Text";
+        let attribute =
+            TypeAttribute { name: "a".into(), column_type: ColumnType::Text, domain: None };
+        assert_eq!(rmp_serde::from_slice::<TypeAttribute>(stored).unwrap(), attribute);
+        assert_eq!(rmp_serde::to_vec_named(&attribute).unwrap(), stored);
+    }
 }

@@ -100,7 +100,11 @@ impl RoutineCode {
         Self {
             name: routine.header.name.clone(),
             signature: frame.user_routines().signature(routine),
-            body: aggregate_body(catalog, aggregate, routine.definition.parameters.len()),
+            body: aggregate_body(
+                catalog,
+                aggregate,
+                &Vec::from_iter(routine.definition.input_types()),
+            ),
             parameters: parameters.collect(),
             result: CodeResult::Value(instance.result),
             is_volatile: called.any(|own| SupportProperties::of(catalog, own).is_volatile),

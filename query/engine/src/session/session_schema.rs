@@ -286,6 +286,13 @@ impl Schema for SessionSchema<'_> {
         self.frame.user_types().domain_rules(declared).map_err(Error::into_inner)
     }
 
+    fn attribute_rules(
+        &self,
+        composite: PgType,
+    ) -> Result<Option<DomainRules>, hypertide_sql::Error> {
+        self.frame.user_types().attribute_rules(composite).map_err(Error::into_inner)
+    }
+
     fn column_domains(&self, schema: &str, name: &str) -> Vec<Option<PgType>> {
         let catalog = &self.frame.snapshot.defining().catalog;
         catalog
@@ -389,6 +396,10 @@ impl Schema for SessionSchema<'_> {
 
     fn warn(&self, message: String) {
         self.frame.warn(message);
+    }
+
+    fn is_for_definition(&self) -> bool {
+        self.frame.is_for_definition
     }
 
     fn has_user_types(&self) -> bool {

@@ -125,6 +125,11 @@ pub trait Schema {
         Ok(None)
     }
 
+    /// Returns conditions that fail if an attribute of a composite type violates its domain; `None` if none has one.
+    fn attribute_rules(&self, _composite: PgType) -> Result<Option<DomainRules>, Error> {
+        Ok(None)
+    }
+
     /// Returns the domain of each column of a relation; the list may be empty if none has one.
     fn column_domains(&self, _schema: &str, _name: &str) -> Vec<Option<PgType>> {
         Vec::new()
@@ -180,6 +185,11 @@ pub trait Schema {
 
     /// Sends a warning with the result of the statement.
     fn warn(&self, _message: String) {}
+
+    /// Returns true if the query defines a view or a routine, and does not run now.
+    fn is_for_definition(&self) -> bool {
+        false
+    }
 
     /// Returns true if a user has created a type.
     fn has_user_types(&self) -> bool {

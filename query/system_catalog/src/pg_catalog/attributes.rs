@@ -1,16 +1,21 @@
 //! Columns and their defaults in `pg_catalog`.
 
+use std::sync::LazyLock;
+
+use arrow::{array::RecordBatch, compute::concat_batches};
 use hypertide_meta::{Image, catalog::Relation};
+use hypertide_proto::wire::meta::StatusReply;
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
 use super::{data::TypeDetails, definitions::default_tree, indexes::index_columns, oid};
 use crate::{
     columns::{ColumnDescription, older_value},
     indexes::RelationIndex,
-    row_source::SystemTableContext,
+    row_source::{RowSource, SystemTableContext},
     table_ddl::storage_clauses::option_array,
-    typed_row::typed_row,
-    user_types::composite_types,
+    typed_row::{TypedColumn, TypedRow as _, typed_row},
+    user_types::{attribute_type, composite_types},
 };
 
 /// Names and types of the system columns, which have the numbers from -1 down.
@@ -55,7 +60,27 @@ typed_row! {
     }
 }
 
-pub(crate) fn attributes(context: &SystemTableContext<'_>) -> Vec<AttributeRow> {
+/// The rows of `pg_attribute`. Most belong to system tables, and are computed once.
+pub(crate) struct AttributeSource;
+
+impl RowSource for AttributeSource {
+    fn columns(&self) -> &'static [TypedColumn] {
+        AttributeRow::COLUMNS
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        static OF_SYSTEM: LazyLock<Result<RecordBatch, Error>> =
+            LazyLock::new(|| AttributeRow::batch(&attributes_of_system()));
+        let own = AttributeRow::batch(&attributes_of_users(context))?;
+        Ok(concat_batches(own.schema_ref(), [&own, &OF_SYSTEM.clone()?])?)
+    }
+}
+
+fn attributes_of_users(context: &SystemTableContext<'_>) -> Vec<AttributeRow> {
     let image: &Image = context.snapshot.defining();
     let session = (context.session)();
     let mut rows: Vec<_> = image
@@ -73,19 +98,29 @@ pub(crate) fn attributes(context: &SystemTableContext<'_>) -> Vec<AttributeRow> 
         for (number, field) in (1_i64..).zip(own.attributes()) {
             let column =
                 ColumnDescription::plain(&field.name, PgType::of_column(field.column_type));
-            rows.push(attribute(oid::of_relation(own.id), number, &column));
-        }
-    }
-    for (oid, view) in oid::system_tables() {
-        for (number, column) in (1_i64..).zip(view.describe_columns()) {
-            rows.push(attribute(oid, number, &column));
+            let PgType { oid, modifier } = attribute_type(field);
+            rows.push(AttributeRow {
+                atttypid: oid.into(),
+                atttypmod: modifier.into(),
+                ..attribute(oid::of_relation(own.id), number, &column)
+            });
         }
     }
     let stored = image.catalog.relations().filter(|own| !matches!(own, Relation::View(_)));
-    let of_system = oid::system_tables().filter(|(_, table)| !table.is_view()).map(|(oid, _)| oid);
-    rows.extend(
-        stored.map(|own| oid::of_relation(own.id())).chain(of_system).flat_map(system_attributes),
-    );
+    rows.extend(stored.flat_map(|own| system_attributes(oid::of_relation(own.id()))));
+    rows
+}
+
+fn attributes_of_system() -> Vec<AttributeRow> {
+    let mut rows = Vec::new();
+    for (oid, table) in oid::system_tables() {
+        for (number, column) in (1_i64..).zip(table.describe_columns()) {
+            rows.push(attribute(oid, number, &column));
+        }
+        if !table.is_view() {
+            rows.extend(system_attributes(oid));
+        }
+    }
     rows
 }
 

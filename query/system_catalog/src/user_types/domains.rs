@@ -56,6 +56,36 @@ impl UserTypes<'_> {
         Ok(Some(DomainRules { base, conditions, names }))
     }
 
+    /// Returns true for a composite type with a domain among its attributes, and for arrays of it. Only casts check such values,
+    /// so no column has them.
+    pub(super) fn has_domain_attributes(self, pg_type: PgType) -> bool {
+        self.of_oid(pg_type)
+            .is_some_and(|own| own.attributes().iter().any(|one| one.domain.is_some()))
+    }
+
+    /// Returns conditions that cast the attributes of such a type to their domains; `None` for other types.
+    pub fn attribute_rules(self, pg_type: PgType) -> Result<Option<DomainRules>, Error> {
+        let Some(own) = self.of_oid(pg_type).filter(|_| self.has_domain_attributes(pg_type)) else {
+            return Ok(None);
+        };
+        let casts = own.attributes().iter().filter_map(|one| {
+            let domain = sql_name(&self.image.catalog, PgType::of(one.domain?));
+            Some(format!("(VALUE).{}::{domain}", quoted(&one.name)))
+        });
+        let conditions = casts.map(|cast| {
+            parse_expression(&format!("CASE WHEN pg_catalog.num_nulls(VALUE) = 0 THEN pg_catalog.num_nulls({cast}) >= 0 END"))
+        });
+        let conditions: Vec<_> = conditions.collect::<Result<_, _>>()?;
+        let base = PgType::of(own.oid(false));
+        let names = ConstraintNames {
+            schema: own.header.schema.clone(),
+            domain: own.header.name.clone(),
+            title: self.shown_name(base),
+            constraints: vec![None; conditions.len()],
+        };
+        Ok(Some(DomainRules { base, conditions, names }))
+    }
+
     /// Refuses an array of a domain over an array.
     pub(super) fn check_dimensions(self, declared: PgType) -> Result<(), Error> {
         let element = built_in().element_of(declared).filter(|own| own.enum_id().is_some());

@@ -48,10 +48,13 @@ pub(super) fn define_aggregate(
     if parameters.iter().any(|own| own.mode != ParameterMode::In) {
         return Err(Error::unsupported("an aggregate with an output or a VARIADIC parameter"));
     }
-    let types = std::iter::once(state).chain(parameters.iter().map(|own| own.declared));
+    let state_type = check_type(value_type(state))?;
+    let inputs = parameters.iter().map(|own| match own.declared {
+        RoutineType::Row(_) => Ok(PgType::of(type_oid(own.declared))),
+        RoutineType::Oid(oid) => check_type(PgType::of(oid)),
+    });
     let types: Vec<PgType> =
-        types.map(|own| check_type(value_type(own))).collect::<Result<_, _>>()?;
-    let state_type = value_type(state);
+        std::iter::once(Ok(state_type)).chain(inputs).collect::<Result<_, _>>()?;
     if is_polymorphic(state_type.oid)
         && !types.iter().skip(1).any(|own| determines_type(own.oid, state_type.oid))
     {

@@ -13,6 +13,7 @@ use hypertide_sql::{
     pg_types::{catalog::catalog, pg_type::PgType},
     quoting,
 };
+use hypertide_system_catalog::user_types::attribute_type;
 use sqlparser::ast::{DataType as SqlType, Statement as Ast};
 
 use super::compiled_routine::CompiledRoutine;
@@ -158,9 +159,6 @@ async fn columns_of(frame: &Frame, names: &[String]) -> Result<Vec<(String, PgTy
 }
 
 /// Returns the attributes of a composite type as the fields of a row.
-pub(crate) fn attribute_fields(own: &UserType) -> Vec<(String, PgType)> {
-    own.attributes()
-        .iter()
-        .map(|own| (own.name.clone(), PgType::of_column(own.column_type)))
-        .collect()
+fn attribute_fields(own: &UserType) -> Vec<(String, PgType)> {
+    own.attributes().iter().map(|own| (own.name.clone(), attribute_type(own))).collect()
 }

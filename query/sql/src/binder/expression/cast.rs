@@ -87,6 +87,16 @@ impl Binder<'_> {
         target: PgType,
         context: CastContext,
     ) -> Bound<Option<Operand>> {
+        let converted = self.convert_value(operand, target, context)?;
+        converted.map(|own| self.check_attributes(own, target)).transpose()
+    }
+
+    fn convert_value(
+        &mut self,
+        operand: Operand,
+        target: PgType,
+        context: CastContext,
+    ) -> Bound<Option<Operand>> {
         // The literals of a row constructor take the types of the attributes.
         let mut operand =
             if self.base_type(target).is_composite() { operand } else { self.finish_row(operand)? };

@@ -126,7 +126,7 @@ impl Binder<'_> {
     }
 
     /// Returns `result`, or NULL where a row itself is NULL. IS NULL would test its fields.
-    fn unless_null(
+    pub(in crate::binder) fn unless_null(
         &mut self,
         row: Operand,
         result: Scalar,

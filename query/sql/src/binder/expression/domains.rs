@@ -130,6 +130,21 @@ impl Binder<'_> {
         Ok(Some(Operand { scalar: with_domain(checked, target), start, field_starts: None }))
     }
 
+    /// Checks the domains among the attributes of a value that was converted to a composite type, or to an array of one.
+    pub(super) fn check_attributes(&mut self, value: Operand, target: PgType) -> Bound<Operand> {
+        // A column of the type was checked where it was computed.
+        if !target.holds_composites() || matches!(value.scalar.kind, ScalarKind::Column(_)) {
+            return Ok(value);
+        }
+        let Some(rules) = self.schema.attribute_rules(target)? else { return Ok(value) };
+        let check = self.check_value(call(&DOMAIN_VALUE, Vec::new(), rules.base), &rules)?;
+        Ok(Operand::new(
+            call(&DOMAIN_EACH, vec![value.scalar, check], target).kind,
+            target,
+            value.start,
+        ))
+    }
+
     fn check_value(&mut self, value: Scalar, rules: &DomainRules) -> Bound<Scalar> {
         let names = serde_json::to_string(&rules.names).expect("it is plain data");
         let names = Scalar { kind: ScalarKind::Constant(names.into()), pg_type: PgType::TEXT };

@@ -73,21 +73,33 @@ impl Binder<'_> {
             let kind = ScalarKind::Constant(null_of(&record_type(&plain))?);
             return Ok(Scalar { kind, pg_type: PgType::RECORD });
         }
-        if self.fields_of(&value.scalar) == plain {
+        let given = self.fields_of(&value.scalar);
+        if given == plain {
             return Ok(value.scalar);
         }
+        let may_be_null = !matches!(value.scalar.kind, ScalarKind::Row(_));
         let mut shared = SharedOperands::default();
-        let values = match value.field_starts {
-            Some(_) => value.into_fields(),
+        let mut values = match value.field_starts {
+            Some(_) => value.clone().into_fields(),
             None if is_volatile(&value.scalar) => {
-                let own = self.fields_of(&value.scalar).into_iter().enumerate();
                 shared = SharedOperands::take([&mut value]);
                 let field = |at| ScalarKind::Field(Box::new(value.scalar.clone()), at);
-                own.map(|(at, (_, pg_type))| Operand::new(field(at), pg_type, value.start))
+                given
+                    .iter()
+                    .enumerate()
+                    .map(|(at, (_, pg_type))| Operand::new(field(at), *pg_type, value.start))
                     .collect()
             }
-            None => self.all_fields(value)?.into_iter().map(|(_, field)| field).collect(),
+            None => self.all_fields(value.clone())?.into_iter().map(|(_, field)| field).collect(),
         };
+        // A backup has such a view if its table has gained a column. Only reading the view may fail, not the restore.
+        if self.schema.is_for_definition()
+            && (1..plain.len()).contains(&given.len())
+            && plain.starts_with(&given)
+        {
+            self.schema.warn("this definition passes a row without the last columns of its table, and fails when it is used".to_owned());
+            values.resize(fields.len(), Operand::null(value.start));
+        }
         if values.len() != fields.len() {
             let amount = if values.len() < fields.len() { "few" } else { "many" };
             let error = Error::of("42846", "cannot cast type record to this row type");
@@ -97,7 +109,12 @@ impl Binder<'_> {
             Ok((name.clone(), self.cast(value, *pg_type, context)?.scalar))
         });
         let kind = ScalarKind::Row(converted.collect::<Bound<_>>()?);
-        Ok(shared.pass_to(Scalar { kind, pg_type: PgType::RECORD }))
+        let row = Scalar { kind, pg_type: PgType::RECORD };
+        if !may_be_null {
+            return Ok(shared.pass_to(row));
+        }
+        value.scalar = self.copy_scalar(&value.scalar);
+        Ok(self.unless_null(value, row, shared)?.scalar)
     }
 
     /// Calls a function such as `jsonb_populate_record`, whose first argument has these fields. It sees enums as labels.
@@ -113,6 +130,13 @@ impl Binder<'_> {
         }
         let types: Vec<PgType> = fields.iter().map(|(_, own)| *own).collect();
         let base = arguments.remove(0);
+        if self.schema.attribute_rules(base.pg_type)?.is_some() {
+            return Err(Error::unsupported(format_args!(
+                "{} for a type that has a domain as an attribute",
+                procedure.name
+            ))
+            .into());
+        }
         let base = self.cast(
             Operand::new(base.kind, base.pg_type, start),
             PgType::RECORD,

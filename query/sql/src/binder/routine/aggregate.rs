@@ -5,8 +5,12 @@
 //! ```text
 //! own(a, b ORDER BY c)  ─▶  own(array_agg(composite_value(a, b) ORDER BY c), initial state, NULL of a, NULL of b)
 //! ```
+//!
+//! In place of a table's row stands a number that is NULL if the row is. Its columns follow all arguments.
 
 use std::sync::Arc;
+
+use hypertide_proto::routine::RoutineType;
 
 use super::{RoutineCall, RoutineInstance, value_type};
 use crate::{
@@ -14,6 +18,7 @@ use crate::{
     binder::{
         Binder,
         expression::{CallSyntax, title},
+        is_volatile,
         operand::{Bound, NOWHERE, Operand},
         tree::{ProcedureRef, Scalar, ScalarKind},
     },
@@ -34,8 +39,9 @@ impl Binder<'_> {
         uses: usize,
     ) -> Bound<Operand> {
         let RoutineCall { mut instance, arguments, start } = call;
-        let mut attributes = Vec::with_capacity(arguments.len());
-        for argument in &arguments {
+        let values = self.spread_rows(&instance, &arguments)?;
+        let mut attributes = Vec::with_capacity(values.len());
+        for argument in &values {
             if PgType::of(argument.pg_type.oid).to_column().is_none() {
                 let what = format!(
                     "type {} as an argument of a user's aggregate",
@@ -54,7 +60,7 @@ impl Binder<'_> {
         let none = Scalar { kind: ScalarKind::Array(Vec::new()), pg_type: rows.pg_type };
         let rows = Scalar { pg_type: rows.pg_type, kind: ScalarKind::Coalesce(vec![rows, none]) };
         let mut inputs = vec![rows, self.initial_state(&instance)?];
-        for argument in arguments {
+        for argument in values.iter().take(arguments.len()) {
             inputs.push(
                 self.cast(
                     Operand::null(NOWHERE),
@@ -73,6 +79,32 @@ impl Binder<'_> {
             &[pg_type],
         )?;
         Ok(Operand::new(result.kind, pg_type, start))
+    }
+
+    fn spread_rows(
+        &mut self,
+        instance: &RoutineInstance,
+        arguments: &[Scalar],
+    ) -> Bound<Vec<Scalar>> {
+        let mut values = arguments.to_vec();
+        let mut columns = Vec::new();
+        for (value, declared) in values.iter_mut().zip(instance.routine.definition.input_types()) {
+            if let RoutineType::Row(_) = declared {
+                if is_volatile(value) {
+                    return Err(Error::unsupported(
+                        "a volatile row as an argument of a user's aggregate",
+                    )
+                    .with_hint("Compute it in a subquery.")
+                    .into());
+                }
+                let row = Operand::new(value.kind.clone(), value.pg_type, NOWHERE);
+                columns.extend(self.all_fields(row.clone())?.into_iter().map(|own| own.1.scalar));
+                *value = self
+                    .unless_null(row, Operand::integer(0, NOWHERE).scalar, Default::default())?
+                    .scalar;
+            }
+        }
+        Ok([values, columns].concat())
     }
 
     fn initial_state(&mut self, instance: &RoutineInstance) -> Bound<Scalar> {

@@ -30,11 +30,12 @@ pub(super) async fn create(
             return Err(Error::of("42701", format!("column \"{name}\" specified more than once")));
         }
         let column = types.declare_column(name, sql_type)?;
-        if column.domain.is_some() {
-            return Err(Error::unsupported("a domain as the type of an attribute")
-                .with_hint("Use its base type."));
-        }
-        attributes.push(TypeAttribute { name: column.name, column_type: column.column_type });
+        let domain = column.domain.map(|own| own.oid);
+        attributes.push(TypeAttribute {
+            name: column.name,
+            column_type: column.column_type,
+            domain,
+        });
     }
     check_size(&types.image.catalog, &attributes)?;
     if let Some(old) = types.find(Some(&header.schema), &header.name) {
