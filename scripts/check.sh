@@ -30,7 +30,9 @@ check_python() {
     "$tools/bin/python" -m pip --version >/dev/null 2>&1 || python3 -m venv --clear "$tools"
     "$tools/bin/python" -m pip install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0 psycopg==3.3.11
     "$tools/bin/python" -m ruff check --no-cache "${files[@]}"
-    [ ${#sources[@]} -eq 0 ] || "$tools/bin/python" -m mypy --strict --cache-dir "$tools/mypy" "${sources[@]}"
+    # The files without checks stay so when a source imports them.
+    [ ${#sources[@]} -eq 0 ] || "$tools/bin/python" -m mypy --strict --follow-imports silent --untyped-calls-exclude workload \
+        --cache-dir "$tools/mypy" "${sources[@]}"
 }
 
 # Leaves out the dependencies of build scripts and macros, which `cargo tree` mixes up with their namesakes.
