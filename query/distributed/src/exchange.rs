@@ -32,6 +32,7 @@ use datafusion::{
 
 pub(crate) use self::{
     received_rows::{ReceivedRowsExec, ShareAddress},
+    share_store::lock,
     share_writer::ShareLayout,
 };
 pub use self::{
@@ -40,7 +41,7 @@ pub use self::{
 };
 use crate::RemoteFragmentExec;
 
-type Plan = Arc<dyn ExecutionPlan>;
+pub(crate) type Plan = Arc<dyn ExecutionPlan>;
 
 /// The place in a fragment where the rows of another one enter. Data nodes get a `ReceivedRowsExec` instead; on the access node it
 /// passes on all rows.

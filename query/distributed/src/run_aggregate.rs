@@ -195,7 +195,7 @@ impl Aggregation {
             let _timer = self.metrics.elapsed_compute().timer();
             groups.add(&self.aggregate, &batch)?;
             let is_full = self.memory.try_resize(groups.size()).is_err();
-            if groups.is_sparse() || (is_full && !groups.keys.is_empty()) {
+            if are_sparse(groups.keys.len(), groups.rows) || (is_full && !groups.keys.is_empty()) {
                 break;
             }
         }
@@ -324,11 +324,6 @@ impl Groups {
         Ok((found, (firsts, groups)))
     }
 
-    /// Returns true if there are many groups, and more than four for every five rows.
-    fn is_sparse(&self) -> bool {
-        self.keys.len() >= SPARSE_GROUPS && self.keys.len() * 5 > self.rows * 4
-    }
-
     /// Returns the memory in use, in bytes.
     fn size(&self) -> usize {
         self.keys.size() + self.states.iter().map(|states| states.size()).sum::<usize>()
@@ -353,6 +348,11 @@ impl Groups {
         }
         Ok(sets)
     }
+}
+
+/// Returns true if there are many groups, and more than four for every five rows.
+pub(super) const fn are_sparse(groups: usize, rows: usize) -> bool {
+    groups >= SPARSE_GROUPS && groups * 5 > rows * 4
 }
 
 /// Returns true for the function that gives the value of a key that is compared in another form.
@@ -407,7 +407,7 @@ fn find_runs(keys: &[ArrayRef], runs_max: usize) -> Result<Option<Vec<Range<usiz
 }
 
 /// Computes expressions for the rows that pass a filter, and copies only the columns that they read.
-fn evaluate_passing(
+pub(super) fn evaluate_passing(
     exprs: &[Arc<dyn PhysicalExpr>],
     batch: &RecordBatch,
     filter: &BooleanArray,

@@ -56,8 +56,8 @@ use super::{
     gap_fill::GapFillPlanner,
     plan_cache::PlanCache,
     rules::{
-        JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, search_ranges,
-        speed_up_windows, spill_joins, yield_in_joins,
+        JoinSpilling, PhysicalRule, all_rules, allow_spilling, own_rules, prepare_expressions,
+        search_ranges, speed_up_windows, yield_in_joins,
     },
 };
 
@@ -183,7 +183,7 @@ impl QueryContext {
         {
             plan = speed_up_windows(search_ranges(&plan)?)?;
         }
-        spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
+        allow_spilling(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }
 
     /// Returns the context in which plans run.
@@ -388,7 +388,7 @@ impl Session for QueryContext {
 
 /// Makes a fragment ready to run on the access node.
 fn prepare_fragment(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    spill_joins(
+    allow_spilling(
         &prepare_expressions(&search_ranges(&yield_in_joins(plan)?)?)?,
         JoinSpilling::WhenFull,
     )

@@ -6,7 +6,7 @@
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
 //! makes them. A data node applies further rules to its fragments, in `data_node/preparation.rs`.
 //! [`keep_source_order`] is for plans of INSERT only.
-//! [`spill_joins`] is the last step on both kinds of nodes.
+//! [`allow_spilling`] is the last step on both kinds of nodes.
 
 mod column_source;
 mod group_by_dictionary;
@@ -69,7 +69,7 @@ pub(crate) use row_estimator::{
 pub use single_rows::copy_row;
 pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;
-pub(crate) use spilling_join::{JoinSpilling, search_ranges, spill_joins};
+pub(crate) use spilling_join::{JoinSpilling, allow_spilling, search_ranges};
 pub(crate) use stored_numerics::keep_stored_numerics;
 pub(crate) use windows::speed_up_windows;
 pub(crate) use yield_in_joins::yield_in_joins;

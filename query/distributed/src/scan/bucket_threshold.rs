@@ -25,8 +25,8 @@ use datafusion::{
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::{PhysicalExprRef, expressions::Column},
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, aggregates::AggregateExec,
-        filter::FilterExec, projection::ProjectionExec, stream::RecordBatchStreamAdapter,
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, filter::FilterExec,
+        projection::ProjectionExec, stream::RecordBatchStreamAdapter,
     },
 };
 use futures::StreamExt as _;
@@ -34,7 +34,7 @@ use hypertide_proto::predicate::{Term, Test, Value};
 use serde::{Deserialize, Serialize};
 
 use super::ChunkScanExec;
-use crate::{RunAggregateExec, run_aggregate::evaluate};
+use crate::{find_aggregate, run_aggregate::evaluate};
 
 /// Greatest number of batches that pass unseen after others brought no better group. Any sample of the rows gives a valid
 /// threshold, and a query whose limit exceeds its groups should not compute all keys twice.
@@ -68,8 +68,7 @@ pub(super) struct BucketThreshold {
 impl BucketThreshold {
     /// Creates the threshold of an aggregate whose scan has [`TopBuckets`]; `None` for other operators.
     pub(super) fn of(node: &dyn ExecutionPlan) -> Option<Self> {
-        let by_runs = node.downcast_ref().map(RunAggregateExec::replaced);
-        let aggregate: &AggregateExec = by_runs.or(node.downcast_ref())?;
+        let aggregate = find_aggregate(node)?;
         let mut below = aggregate.input();
         while below.is::<ProjectionExec>() || below.is::<FilterExec>() {
             below = below.children().pop()?;

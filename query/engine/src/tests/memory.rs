@@ -26,6 +26,22 @@ fn sorts_and_groups_spill_to_disk() {
 }
 
 #[test]
+fn the_distinct_values_of_a_group_spill_to_disk() {
+    let cluster = Cluster::with_memory(1, 32 << 20);
+    let totals = "count(DISTINCT repeat('x', 150) || n % 250000), sum(DISTINCT n::bigint % 1000), count(*), avg(n::float8)";
+    for groups in ["", "GROUP BY GROUPING SETS ((n > 0), (n < 0))"] {
+        let sql = format!("SELECT {totals} FROM generate_series(1, 300000) n {groups}");
+        assert_eq!(answer(&cluster, &sql), "250000|499500|300000|150000.5", "{groups}");
+    }
+    // The states are sorted between the two steps.
+    let cluster = Cluster::with_memory(1, 96 << 20);
+    let sorted =
+        "(SELECT n / 240000 AS g, n FROM generate_series(1, 250000) n ORDER BY 1 LIMIT 250000) s";
+    let sql = format!("SELECT {totals} FROM {sorted} GROUP BY g ORDER BY g");
+    assert_eq!(answer(&cluster, &sql), "239999|499500|239999|120000");
+}
+
+#[test]
 fn a_join_that_does_not_fit_spills_to_disk() {
     let cluster = Cluster::with_memory(1, 24 << 20);
     let rows = "(SELECT n, repeat('x', 500) || n AS wide FROM generate_series(1, 80000) n)";

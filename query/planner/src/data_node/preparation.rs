@@ -26,10 +26,10 @@ use hypertide_storage::ChunkStore;
 
 use super::lookup::DecodedLookup;
 use crate::rules::{
-    JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
-    group_by_runs, inline_numeric_keys, keep_stored_numerics, look_up_expressions,
-    merge_stored_partials, prepare_expressions, read_used_members, search_ranges, speed_up_windows,
-    spill_joins, yield_in_joins,
+    JoinSpilling, aggregate_in_one_step, allow_spilling, filter_by_join_keys,
+    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, keep_stored_numerics,
+    look_up_expressions, merge_stored_partials, prepare_expressions, read_used_members,
+    search_ranges, speed_up_windows, yield_in_joins,
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
@@ -153,7 +153,7 @@ fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
     let plan = inline_numeric_keys(aggregate_in_one_step(partition_scans(plan, partitions)?)?)?;
     let plan = prepare_expressions(&search_ranges(&yield_in_joins(&plan)?)?)?;
-    spill_joins(&speed_up_windows(group_by_runs(plan)?)?, JoinSpilling::WhenFull)
+    allow_spilling(&speed_up_windows(group_by_runs(plan)?)?, JoinSpilling::WhenFull)
 }
 
 fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {

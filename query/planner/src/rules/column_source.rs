@@ -12,7 +12,6 @@ use datafusion::{
     },
     physical_plan::{
         ExecutionPlan, WindowExpr,
-        aggregates::AggregateExec,
         coalesce_partitions::CoalescePartitionsExec,
         filter::FilterExec,
         joins::HashJoinExec,
@@ -23,7 +22,7 @@ use datafusion::{
     },
 };
 use hypertide_distributed::{
-    AsofJoinExec, ChunkScanExec, ExchangeExec, RemoteFragmentExec, ScanSpec, Spread,
+    AsofJoinExec, ChunkScanExec, ExchangeExec, RemoteFragmentExec, ScanSpec, Spread, find_aggregate,
 };
 use hypertide_proto::schema;
 
@@ -151,7 +150,7 @@ fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         return source_at(before_projection(at, filter.projection().as_deref())?, input);
     }
-    if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+    if let Some(aggregate) = find_aggregate(plan.as_ref()) {
         let groups = aggregate.group_expr();
         let (key, _) = groups.expr().get(at).filter(|_| !groups.has_grouping_set())?;
         return column_source(key, input);

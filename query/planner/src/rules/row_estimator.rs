@@ -16,7 +16,6 @@ use datafusion::{
         split_conjunction,
     },
     physical_plan::{
-        aggregates::AggregateExec,
         filter::FilterExec,
         projection::ProjectionExec,
         statistics::StatisticsArgs,
@@ -24,7 +23,7 @@ use datafusion::{
         unnest::UnnestExec,
     },
 };
-use hypertide_distributed::{AsofJoinExec, ChunkScanExec, RemoteFragmentExec};
+use hypertide_distributed::{AsofJoinExec, ChunkScanExec, RemoteFragmentExec, find_aggregate};
 
 use self::scan_estimate::{estimate_scan, filtered_share};
 use super::{JoinParts, Plan};
@@ -148,7 +147,7 @@ fn estimate_unary(plan: &Plan, input: &PlanEstimate) -> PlanEstimate {
             distinct: projection.expr().iter().map(|own| input.distinct_of(&own.expr)).collect(),
         };
     }
-    if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+    if let Some(aggregate) = find_aggregate(plan.as_ref()) {
         let distinct: Vec<f64> =
             aggregate.group_expr().expr().iter().map(|(key, _)| input.distinct_of(key)).collect();
         return PlanEstimate { rows: input.rows.min(distinct.iter().product()), distinct };

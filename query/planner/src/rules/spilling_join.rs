@@ -21,7 +21,6 @@ mod probe_order;
 mod range_join;
 mod range_search;
 mod series_lookup;
-pub(super) mod stream_source;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +41,7 @@ use datafusion::{
         metrics::{ExecutionPlanMetricsSet, MetricsSet},
     },
 };
+use hypertide_distributed::spill_distinct_values;
 use join_run::JoinRun;
 pub(crate) use range_join::search_ranges;
 
@@ -59,10 +59,11 @@ pub(crate) enum JoinSpilling {
     Always,
 }
 
-/// Lets the hash joins of a finished plan spill. The join of NOT IN stays, since one NULL in it decides about all rows.
-pub(crate) fn spill_joins(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
+/// Lets the hash joins and the distinct values of a finished plan spill. The join of NOT IN stays, since one NULL in it decides about all rows.
+pub(crate) fn allow_spilling(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
     let old = plan.children();
-    let new = old.iter().map(|input| spill_joins(input, spilling)).collect::<Result<Vec<_>>>()?;
+    let new =
+        old.iter().map(|input| allow_spilling(input, spilling)).collect::<Result<Vec<_>>>()?;
     let mut node = Arc::clone(plan);
     if !old.iter().zip(&new).all(|(old, new)| Arc::ptr_eq(old, new)) {
         node =
@@ -70,7 +71,7 @@ pub(crate) fn spill_joins(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
     }
     match node.downcast_ref::<HashJoinExec>() {
         Some(join) if !join.null_aware => SpillingJoinExec::around(join, spilling),
-        _ => Ok(node),
+        _ => spill_distinct_values(node),
     }
 }
 

@@ -24,7 +24,7 @@ use futures::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use hypertide_distributed::ChunkScanExec;
+use hypertide_distributed::{ChunkScanExec, StreamSourceExec};
 use hypertide_proto::schema;
 use tokio::sync::mpsc;
 
@@ -33,10 +33,7 @@ use super::{
     repeated_buckets::{BucketSpans, RepeatedBuckets},
     scan_below, with_inputs,
 };
-use crate::rules::{
-    prepare_expressions, push_down::scan_hints::column_below,
-    spilling_join::stream_source::StreamSourceExec,
-};
+use crate::rules::{prepare_expressions, push_down::scan_hints::column_below};
 
 /// Functions whose result for one row is their argument, if both have the same type.
 const KEEPING_FUNCTIONS: [&str; 5] = ["sum", "min", "max", "pg.sum_float4", "pg.sum_float8"];

@@ -1,10 +1,7 @@
 //! Estimates the memory of a plan, for the admission queue.
 
-use datafusion::physical_plan::{
-    aggregates::{AggregateExec, AggregateInputMode},
-    sorts::sort::SortExec,
-};
-use hypertide_distributed::ChunkScanExec;
+use datafusion::physical_plan::{aggregates::AggregateInputMode, sorts::sort::SortExec};
+use hypertide_distributed::{ChunkScanExec, find_aggregate};
 
 use super::RowEstimator;
 use crate::rules::{JoinParts, Plan, column_source::all_operators};
@@ -36,7 +33,7 @@ pub(crate) fn estimate_memory(plan: &Plan) -> usize {
 
 /// Returns the plan whose rows an operator keeps in memory.
 fn held_rows(node: &Plan) -> Option<&Plan> {
-    let Some(aggregate) = node.downcast_ref::<AggregateExec>() else {
+    let Some(aggregate) = find_aggregate(node.as_ref()) else {
         return if node.is::<SortExec>() {
             Some(node)
         } else {

@@ -12,11 +12,11 @@ use datafusion::{
     physical_plan::{ExecutionPlan as _, joins::PartitionMode, stream::RecordBatchStreamAdapter},
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hypertide_distributed::StreamSourceExec;
 
 use super::{
     MEMORY_BYTES_MIN, MEMORY_SHARE, Plan,
     partition::{JoinPartitioner, SpilledPartition},
-    stream_source::StreamSourceExec,
 };
 use crate::{retry_stream::retry_before_rows, rules::yield_in_joins};
 

@@ -19,7 +19,7 @@ use futures::{
     future::{BoxFuture, Shared},
     stream,
 };
-use hypertide_distributed::YieldExec;
+use hypertide_distributed::{StreamSourceExec, YieldExec};
 
 use super::{
     JoinSpilling, Plan, SpillingJoinExec,
@@ -30,7 +30,6 @@ use super::{
     partition_count,
     probe_order::{follows_probe_rows, has_order, number_rows, sort_by_number, with_row_numbers},
     series_lookup::SeriesLookup,
-    stream_source::StreamSourceExec,
 };
 use crate::retry_stream::retry_before_rows;
 

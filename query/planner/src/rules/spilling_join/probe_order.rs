@@ -22,9 +22,9 @@ use datafusion::{
     },
 };
 use futures::StreamExt as _;
-use hypertide_distributed::RemoteFragmentExec;
+use hypertide_distributed::{RemoteFragmentExec, StreamSourceExec};
 
-use super::{Plan, stream_source::StreamSourceExec};
+use super::Plan;
 
 const NUMBER_COLUMN: &str = "probe row";
 

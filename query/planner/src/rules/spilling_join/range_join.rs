@@ -28,12 +28,10 @@ use futures::{
     future::{BoxFuture, Shared},
     stream,
 };
+use hypertide_distributed::StreamSourceExec;
 use hypertide_storage::batch::bytes_of;
 
-use super::{
-    Plan, join_input::BuildInput, join_with_inputs, lock, range_search::RangeTable,
-    stream_source::StreamSourceExec,
-};
+use super::{Plan, join_input::BuildInput, join_with_inputs, lock, range_search::RangeTable};
 use crate::rules::{JoinParts, join_parts::JoinRange, push_down::filter_and_project::can_travel};
 
 /// Memory for a row's range and key, beside the row itself.

@@ -76,7 +76,7 @@ async fn rows_in_order(plan: &Plan, memory_bytes: usize) -> Result<Vec<Vec<Strin
 
 /// Compares a join in little memory with the hash join in much; returns the number of its spill files.
 async fn check(join: &Plan) -> usize {
-    let spilling = spill_joins(join, JoinSpilling::Always).unwrap();
+    let spilling = allow_spilling(join, JoinSpilling::Always).unwrap();
     let expected = rows(join, 1 << 30).await.unwrap();
     assert!(!expected.is_empty());
     assert!(rows(&spilling, MEMORY_BYTES).await.unwrap() == expected, "{join:?}");
@@ -116,8 +116,9 @@ async fn a_frequent_key_fits_unless_both_sides_have_it() {
     let (frequent, rare) = (table((0..4000).map(|_| Some(7)), 1000), table((0..10).map(Some), 1));
     check(&join(&frequent, &rare, JoinType::Inner, NullEquality::NullEqualsNothing)).await;
     let both = join(&frequent, &frequent, JoinType::LeftSemi, NullEquality::NullEqualsNothing);
-    let error =
-        rows(&spill_joins(&both, JoinSpilling::WhenFull).unwrap(), MEMORY_BYTES).await.unwrap_err();
+    let error = rows(&allow_spilling(&both, JoinSpilling::WhenFull).unwrap(), MEMORY_BYTES)
+        .await
+        .unwrap_err();
     assert_eq!(hypertide_runtime::Error::from(error).state.0, "53200");
 }
 
@@ -154,7 +155,7 @@ async fn a_join_over_several_partitions_spills_only_if_it_must() {
                 let plan =
                     builder(&plan).with_partition_mode(mode).with_projection(Some(vec![last, 1]));
                 let plan =
-                    spill_joins(&plan.build_exec().unwrap(), JoinSpilling::WhenFull).unwrap();
+                    allow_spilling(&plan.build_exec().unwrap(), JoinSpilling::WhenFull).unwrap();
                 let answer = rows(&plan, memory_bytes).await.unwrap();
                 let metrics = plan.metrics().unwrap();
                 assert_eq!(metrics.spill_count() > Some(0), memory_bytes == MEMORY_BYTES);
@@ -184,7 +185,7 @@ async fn the_order_of_the_probe_side_and_a_limit_hold_on_disk() {
     ] {
         let plan = join(&build, &probe, join_type, NullEquality::NullEqualsNothing);
         let plan = builder(&plan).with_fetch(Some(60)).build_exec().unwrap();
-        let plan = spill_joins(&plan, JoinSpilling::Always).unwrap();
+        let plan = allow_spilling(&plan, JoinSpilling::Always).unwrap();
         let rows = rows_in_order(&plan, 1 << 30).await.unwrap();
         let found: Vec<i64> = rows.iter().map(|row| row[column].parse().unwrap()).collect();
         let expected: Vec<i64> = keys.clone().filter(|key| kept.contains(key)).take(60).collect();
@@ -216,7 +217,7 @@ async fn a_join_by_ranges_returns_the_rows_of_a_hash_join_also_without_memory() 
         let plain = join(&side(width), &side(1), kind, NullEquality::NullEqualsNothing);
         let plain = builder(&plain).with_filter(Some(filter.clone())).build_exec().unwrap();
         let searching =
-            spill_joins(&search_ranges(&plain).unwrap(), JoinSpilling::WhenFull).unwrap();
+            allow_spilling(&search_ranges(&plain).unwrap(), JoinSpilling::WhenFull).unwrap();
         assert!(
             rows(&searching, MEMORY_BYTES).await.unwrap() == rows(&plain, 1 << 30).await.unwrap(),
             "{kind}"

@@ -37,9 +37,9 @@ use futures::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use hypertide_distributed::{as_integers, is_countable};
+use hypertide_distributed::{StreamSourceExec, as_integers, is_countable};
 
-use crate::rules::{Plan, spilling_join::stream_source::StreamSourceExec};
+use crate::rules::Plan;
 
 const ROWS_MIN: usize = 1024;
 /// Greatest number of series, whose keys are sorted without a pause.

@@ -7,14 +7,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::datatypes::FieldRef;
 use datafusion::physical_plan::{
     ExecutionPlan,
-    aggregates::AggregateExec,
     filter::FilterExec,
     limit::GlobalLimitExec,
     projection::ProjectionExec,
     sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
     windows::{BoundedWindowAggExec, WindowAggExec},
 };
-use hypertide_distributed::{ChunkScanExec, ExchangeExec, RemoteFragmentExec, TimeMergeExec};
+use hypertide_distributed::{
+    ChunkScanExec, ExchangeExec, RemoteFragmentExec, TimeMergeExec, find_aggregate,
+};
 use hypertide_meta::catalog::Catalog;
 use hypertide_planner::rules::RowEstimator;
 use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
@@ -170,7 +171,7 @@ impl<'a> PlanReader<'a> {
             let mut node = node;
             node.properties.extend((limit.skip() > 0).then(|| ("Offset", limit.skip().into())));
             (node, columns.to_vec())
-        } else if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+        } else if let Some(aggregate) = find_aggregate(plan.as_ref()) {
             describe_aggregate(aggregate, input)
         } else if let Some(windows) = windows {
             describe_window(windows, input)

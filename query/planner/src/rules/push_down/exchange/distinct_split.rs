@@ -9,7 +9,6 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
 use datafusion::{
     error::Result,
     physical_expr::{
@@ -22,7 +21,8 @@ use datafusion::{
         projection::ProjectionExec,
     },
 };
-use hypertide_sql::functions::aggregate::{CheckedSum, first_value_udaf, has_small_states};
+use hypertide_distributed::StateLayout;
+use hypertide_sql::functions::aggregate::{CheckedSum, first_value_udaf};
 
 use crate::rules::{Plan, push_down::gathered};
 
@@ -37,27 +37,17 @@ pub(super) struct DistinctSplit<'a> {
 impl<'a> DistinctSplit<'a> {
     /// Takes the step of an aggregate that reads the rows. Returns `None` if it has no DISTINCT, or a function that does not fit.
     pub(super) fn of(aggregate: &'a AggregateExec) -> Result<Option<Self>> {
-        let mut split = Self { aggregate, arguments: Vec::new(), lists: Vec::new() };
-        let mut state_at = aggregate.output_group_expr().len();
-        for function in aggregate.aggr_expr() {
-            let name = function.fun().name();
-            let states = function.state_fields()?;
-            match (function.is_distinct(), &function.expressions()[..], &states[..]) {
-                _ if !function.order_bys().is_empty() => return Ok(None),
-                (false, ..) if has_small_states(name) => {}
-                (true, [value], [state])
-                    if matches!(name, "count" | "sum")
-                        && matches!(state.data_type(), DataType::List(_)) =>
-                {
-                    split.arguments.push(Arc::clone(value));
-                    split.lists.push(Arc::new(Column::new(state.name(), state_at)));
-                }
-                _ => return Ok(None),
-            }
-            state_at += states.len();
-        }
-        Ok(Some(split)
-            .filter(|own| !own.lists.is_empty() && !aggregate.group_expr().has_grouping_set()))
+        let layout =
+            StateLayout::of(aggregate)?.filter(|_| !aggregate.group_expr().has_grouping_set());
+        let distinct = aggregate.aggr_expr().iter().filter(|own| own.is_distinct());
+        Ok(layout.map(|StateLayout { schema, lists, .. }| Self {
+            aggregate,
+            arguments: distinct.flat_map(|own| own.expressions()).collect(),
+            lists: lists
+                .into_iter()
+                .map(|at| Arc::new(Column::new(schema.field(at).name(), at)) as _)
+                .collect(),
+        }))
     }
 
     /// Returns the totals.

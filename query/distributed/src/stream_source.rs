@@ -16,28 +16,28 @@ use datafusion::{
     },
 };
 
-use super::{Plan, lock};
+use crate::exchange::{Plan, lock};
 
 /// Operator whose partitions return the streams that were put into it, each once.
-pub(crate) struct StreamSourceExec {
+pub struct StreamSourceExec {
     properties: Arc<PlanProperties>,
     streams: Mutex<BTreeMap<usize, SendableRecordBatchStream>>,
 }
 
 impl StreamSourceExec {
     /// Creates an operator with the properties of a plan, and no streams yet.
-    pub(super) fn like(plan: &dyn ExecutionPlan) -> Arc<Self> {
+    pub fn like(plan: &dyn ExecutionPlan) -> Arc<Self> {
         Arc::new(Self { properties: Arc::clone(plan.properties()), streams: Mutex::default() })
     }
 
     /// Creates an operator with one partition in no order.
-    pub(crate) fn of(rows: SendableRecordBatchStream) -> Plan {
+    pub fn of(rows: SendableRecordBatchStream) -> Plan {
         let source = Self::like(&EmptyExec::new(rows.schema()));
         source.put(0, rows);
         source
     }
 
-    pub(super) fn put(&self, partition: usize, rows: SendableRecordBatchStream) {
+    pub fn put(&self, partition: usize, rows: SendableRecordBatchStream) {
         lock(&self.streams).insert(partition, rows);
     }
 }
@@ -74,10 +74,12 @@ impl ExecutionPlan for StreamSourceExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    hypertide_distributed::rebuild_with_inputs!(|own, []| own);
+    crate::rebuild_with_inputs!(|own, []| own);
 
     fn execute(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = lock(&self.streams).remove(&partition);
-        rows.ok_or_else(|| internal_datafusion_err!("a join reads partition {partition} twice"))
+        rows.ok_or_else(|| {
+            internal_datafusion_err!("an operator reads partition {partition} twice")
+        })
     }
 }
