@@ -255,6 +255,14 @@ async fn samples_of_all_protocols_answer_promql() {
     assert_eq!(answer(&client, "TRUNCATE prometheus.series, prometheus.samples").await, "");
     expect_answer(write("hits,host=h1 value=1 86700"), 204, &[]);
     assert_eq!(count(), "1");
+
+    cluster.verb("pause", &["d1"]);
+    cluster.verb("pause", &["d2"]);
+    expect_answer(
+        post(&http, "/api/v1/query?query=hits&time=86700&timeout=50ms", "", ""),
+        503,
+        &[r#""errorType":"timeout""#],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

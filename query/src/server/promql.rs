@@ -32,6 +32,7 @@ const EVALUATIONS_MAX: usize = 4;
 static EVALUATIONS: Semaphore = Semaphore::const_new(EVALUATIONS_MAX);
 /// SQLSTATE of a wrong query or parameter.
 const BAD_DATA: &str = "42601";
+const TIMED_OUT: &str = "the query timed out";
 
 pub(super) struct PromqlRequest {
     pub(super) text: String,
@@ -125,7 +126,7 @@ async fn at_one_snapshot<T>(
     };
     let result = tokio::select! {
         result = work => result,
-        error = interruption => Err(error.unwrap_or_else(|_| Error::of("57014", "the query timed out"))),
+        error = interruption => Err(error.unwrap_or_else(|_| Error::of("57014", TIMED_OUT))),
     };
     Box::pin(reader.script.session.close()).await;
     result

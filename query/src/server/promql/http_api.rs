@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use tonic::codegen::http::{HeaderValue, Response};
 
 use super::{
-    BAD_DATA, LOOKBACK_MS, PromqlRequest, QUERY_TIMEOUT, at_one_snapshot, promql_error,
+    BAD_DATA, LOOKBACK_MS, PromqlRequest, QUERY_TIMEOUT, TIMED_OUT, at_one_snapshot, promql_error,
     series_reader::{NAME_LABEL, SeriesReader, in_micros, label_value, on_days},
 };
 use crate::server::{
@@ -112,6 +112,7 @@ pub(in crate::server) async fn answer(
     result.await.unwrap_or_else(|HttpFailure { status, message }| {
         let kind = match status {
             422 => "execution",
+            503 if message == TIMED_OUT => "timeout",
             503 => "unavailable",
             _ => "bad_data",
         };
