@@ -7,13 +7,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 import page
 import servers
 from everyday import are_equal
-from psycopg.rows import TupleRow
 from servers import RunningServer
 
 QUERIES = {
@@ -28,7 +26,9 @@ WRITES = {
     "INSERT of 500 rows": "INSERT INTO orders VALUES " + ", ".join(f"('2025-01-02', {n}, {n}, 1, 2)" for n in range(500)),
     "UPDATE of an ordinary table": "UPDATE counters SET n = n + 1 WHERE id = 7",
 }
-SECONDS = 3.0
+SECONDS = 15.0
+TURN_SECONDS = 0.3
+IDLE_SECONDS = 3.0
 LARGE_QUERIES = 32
 
 # Milliseconds by node.
@@ -40,17 +40,22 @@ def read_times(server: RunningServer) -> NodeTimes:
     return {name: time.clock_gettime(~int(pid) << 3 | 2) * 1000 for name, pid in servers.read_endpoints(server.directory, "pid").items()}
 
 
-def measure(server: RunningServer, work: Callable[[], object]) -> NodeTimes:
-    """Returns the mean processor time of some work, above that of idle nodes."""
-    work()
-    first = read_times(server)
-    time.sleep(1)
-    before, began, runs = read_times(server), time.monotonic(), 0
-    while runs < 3 or time.monotonic() - began < SECONDS:
-        work()
-        runs += 1
-    took, after = time.monotonic() - began, read_times(server)
-    return {name: (after[name] - before[name] - (before[name] - first[name]) * took) / runs for name in first}
+def measure(clusters: list[RunningServer], sql: str, prepare: bool | None = None) -> list[NodeTimes]:
+    """Returns the mean processor time of a statement, above that of idle nodes. The clusters take turns, since the speed of a machine drifts."""
+    for server in clusters:
+        server.connection.execute(sql, prepare=prepare)
+    first = list(map(read_times, clusters))
+    time.sleep(IDLE_SECONDS)
+    before, began, runs = list(map(read_times, clusters)), time.monotonic(), [0] * len(clusters)
+    while min(runs) < 3 or time.monotonic() - began < SECONDS:
+        for at, server in enumerate(clusters):
+            end = time.monotonic() + TURN_SECONDS
+            while time.monotonic() < end:
+                server.connection.execute(sql, prepare=prepare)
+                runs[at] += 1
+    periods, after = (time.monotonic() - began) / IDLE_SECONDS, list(map(read_times, clusters))
+    return [{name: (last[name] - start[name] - (start[name] - idle[name]) * periods) / count for name in idle}
+            for idle, start, last, count in zip(first, before, after, runs, strict=True)]
 
 
 def start_cluster(cleanup: ExitStack, nodes: int, rows: int) -> RunningServer:
@@ -80,16 +85,15 @@ def grow_cluster(server: RunningServer, nodes: int) -> None:
 
 def measure_queries(rows: int) -> dict[str, list[float]]:
     """Prints the times of the queries, and returns the speed-ups of each."""
-    answers: dict[str, list[TupleRow]] = {}
-    times: dict[str, list[NodeTimes]] = {name: [] for name in QUERIES}
-    for nodes, added in (1, 0), (4, 0), (16, 0), (4, 12):
-        with ExitStack() as cleanup:
-            server = start_cluster(cleanup, nodes, rows)
+    with ExitStack() as cleanup:
+        clusters = [start_cluster(cleanup, nodes, rows) for nodes in (1, 4, 16, 4)]
+        for server, added in zip(clusters, (0, 0, 0, 12), strict=True):
             grow_cluster(server, added)
-            for name, sql in QUERIES.items():
-                if not are_equal(found := server.query(sql), answers.setdefault(name, found)):
-                    sys.exit(f"{name}: {nodes + added} nodes gave {found[:3]}, and one gave {answers[name][:3]}")
-                times[name].append(measure(server, partial(server.query, sql)))
+        for name, sql in QUERIES.items():
+            answers = [server.query(sql) for server in clusters]
+            if not all(are_equal(own, answers[0]) for own in answers):
+                sys.exit(f"{name}: the clusters gave {[own[:3] for own in answers]}")
+        times = {name: measure(clusters, sql) for name, sql in QUERIES.items()}
     gains = {name: [max(own[0].values()) / max(one.values()) for one in own] for name, own in times.items()}
     lines = [[name, *(format_times(max(one.values()), one) for one in own), *(f"{gain:.1f}" for gain in gains[name][2:])] for name, own in times.items()]
     print(page.format_table(["ms: busiest / all", "1 node", "4", "16", "4 grown to 16", "Speed-up at 16", "Grown"], lines), flush=True)
@@ -101,14 +105,10 @@ def format_times(first: float, times: NodeTimes) -> str:
 
 
 def measure_writes() -> None:
-    lines = {name: [name] for name in WRITES}
-    for nodes in 1, 4, 16, 48:
-        with ExitStack() as cleanup:
-            server = start_cluster(cleanup, nodes, 8)
-            for name, sql in WRITES.items():
-                times = measure(server, partial(server.connection.execute, sql, prepare=False))
-                lines[name].append(format_times(times["a1"], times))
-    print(page.format_table(["ms: access node / all", "1 node", "4", "16", "48"], list(lines.values())), flush=True)
+    with ExitStack() as cleanup:
+        clusters = [start_cluster(cleanup, nodes, 8) for nodes in (1, 4, 16, 48)]
+        lines = [[name, *(format_times(own["a1"], own) for own in measure(clusters, sql, prepare=False))] for name, sql in WRITES.items()]
+    print(page.format_table(["ms: access node / all", "1 node", "4", "16", "48"], lines), flush=True)
 
 
 def measure_overload() -> None:
