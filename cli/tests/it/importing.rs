@@ -4,7 +4,7 @@ mod postgres_server;
 
 use self::postgres_server::PostgresServer;
 use crate::{
-    cluster::{Cluster, connect_to},
+    cluster::{Cluster, connect_to, run_ok},
     loading::{answer, assert_output},
 };
 
@@ -286,4 +286,19 @@ async fn the_source_is_verified_and_read_whole() {
     );
     let target = connect_to(&cluster.endpoint("a1", "pg"), "postgres").await;
     assert_eq!(answer(&target, "SELECT pg_typeof(n) FROM hidden").await, "integer");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_benchmark_loads_postgres() {
+    let server = PostgresServer::start();
+    let client = server.connect().await;
+    answer(&client, "CREATE USER bench SUPERUSER; CREATE TABLE cpu (n int, m int)").await;
+    let file = server.dir.path().join("rows.csv");
+    std::fs::write(&file, "n,m\n1,2\n3,4\n").unwrap();
+    let words = format!(
+        "bench load --existing --role bench --database postgres --pg 127.0.0.1:{} --from",
+        server.port
+    );
+    run_ok(&Vec::from_iter(words.split(' ').chain(file.to_str())));
+    assert_eq!(answer(&client, "SELECT sum(n * m) FROM cpu").await, "14");
 }

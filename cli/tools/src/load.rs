@@ -143,7 +143,7 @@ pub async fn run(mut args: Args) -> anyhow::Result<()> {
     let patience = (args.sending.batch.is_some() && !args.create).then_some(STREAM_PATIENCE);
     let paths = args.files.clone();
     let open = move || paths.iter().map(|path| Source::open(path, patience)).collect();
-    let load = PreparedLoad::new(args, open).await?;
+    let mut load = PreparedLoad::new(args, open).await?;
     load.plan.announce(&load.time_zone);
     match (&load.plan.creation, load.args.dry_run) {
         (Some(statements), true) => say!("{statements}"),
@@ -192,6 +192,7 @@ pub(crate) struct PreparedLoad {
     address: SqlAddress,
     plan: LoadPlan,
     time_zone: String,
+    /// Only a load with a journal reads it, so that a benchmark can load other servers than Hypertide.
     started: ClusterMoment,
 }
 
@@ -222,21 +223,18 @@ impl PreparedLoad {
                 table::sql_name(&args.table)
             );
         }
-        let query = "SELECT current_setting('TimeZone'), current_setting('DateStyle') LIKE '%DMY', \
-                     extract(epoch FROM now())::int8, hypertide_snapshot()::int8";
+        let query = "SELECT current_setting('TimeZone'), current_setting('DateStyle') LIKE '%DMY'";
         let session = client.query_one(query, &[]).await.map_err(in_words)?;
         drop(client);
         let time_zone = args.reading.time_zone.clone().unwrap_or(session.try_get(0)?);
         let zone = Zone::of_setting(session.try_get(0)?)
             .with_context(|| format!("this machine's time zone data lacks {time_zone}"))?;
         let usual_order = if session.try_get(1)? { DayOrder::Dmy } else { DayOrder::Mdy };
-        let started =
-            ClusterMoment { epoch_seconds: session.try_get(2)?, log_position: session.try_get(3)? };
         let planning = tokio::task::spawn_blocking(move || {
             let plan = LoadPlan::new(open()?, table, &args, usual_order, zone);
             let by_whom = if args.resume { " by this run" } else { "" };
             let plan = plan.map_err(|error| anyhow!("{error:#}\nno row was loaded{by_whom}"))?;
-            Ok(Self { args, address, plan, time_zone, started })
+            Ok(Self { args, address, plan, time_zone, started: ClusterMoment::default() })
         });
         planning.await.context("the reader ended unexpectedly")?
     }
@@ -252,9 +250,13 @@ impl PreparedLoad {
         sender.send_all(batches, self.connect_all().await?).await
     }
 
-    async fn run(&self) -> anyhow::Result<u64> {
+    async fn run(&mut self) -> anyhow::Result<u64> {
         let clients = self.connect_all().await?;
         let client = clients.first().expect("--clients is at least 1");
+        let query = "SELECT extract(epoch FROM now())::int8, hypertide_snapshot()::int8";
+        let now = client.query_one(query, &[]).await.map_err(in_words)?;
+        self.started =
+            ClusterMoment { epoch_seconds: now.try_get(0)?, log_position: now.try_get(1)? };
         if let Some(statements) = &self.plan.creation {
             note!("{statements}");
             client.batch_execute(statements).await.map_err(in_words).context("create the table")?;

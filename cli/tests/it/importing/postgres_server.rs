@@ -32,7 +32,7 @@ impl PostgresServer {
                 .args("-N -A trust -U postgres -E UTF8 --locale C data".split(' ')),
         );
         server.make_certificate("data/server");
-        let rules = "local all all trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n";
+        let rules = "local all all trust\nhost all bench 127.0.0.1/32 trust\nhostssl all all 127.0.0.1/32 scram-sha-256\n";
         fs::write(server.dir.path().join("data/pg_hba.conf"), rules).expect("it is written");
         // PostgreSQL cannot choose a port itself, and another test may take this one first.
         for _ in 0..5 {
