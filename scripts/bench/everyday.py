@@ -116,7 +116,9 @@ def are_equal(one: Rows, other: Rows) -> bool:
         return math.isclose(a, b, rel_tol=1e-9) if isinstance(a, float) and isinstance(b, float) else str(a) == str(b)
 
     def in_order(rows: Rows) -> list[object]:
-        ordered = sorted(rows, key=lambda row: [f"{value:.7g}" if isinstance(value, float) else str(value) for value in row])
+        # Rows that are equal when rounded keep the order of their exact values.
+        ordered = sorted(rows, key=lambda row: [value for value in row if isinstance(value, float)])
+        ordered.sort(key=lambda row: [f"{value:.7g}" if isinstance(value, float) else str(value) for value in row])
         return [value for row in ordered for value in row]
 
     return len(one) == len(other) and all(map(is_same, in_order(one), in_order(other)))
