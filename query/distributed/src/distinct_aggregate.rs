@@ -37,11 +37,11 @@ use futures::{
     stream::{self, BoxStream},
 };
 
-use self::groups::Groups;
+use self::groups::DistinctGroups;
 pub use self::state_layout::StateLayout;
 use crate::{RunAggregateExec, exchange::Plan};
 
-type Batches = BoxStream<'static, Result<RecordBatch>>;
+type BatchStream = BoxStream<'static, Result<RecordBatch>>;
 
 /// Returns the aggregate that an operator computes, also if it has replaced that of DataFusion.
 pub fn find_aggregate(plan: &dyn ExecutionPlan) -> Option<&AggregateExec> {
@@ -119,7 +119,7 @@ impl ExecutionPlan for DistinctAggregateExec {
             layout: self.layout.clone(),
             input: self.aggregate.input().execute(partition, Arc::clone(&context))?,
             has_read: false,
-            groups: Groups::new(&self.aggregate)?,
+            groups: DistinctGroups::new(&self.aggregate)?,
             gives_states: self.aggregate.mode().output_mode() == AggregateOutputMode::Partial,
             memory: MemoryConsumer::new(self.name())
                 .with_can_spill(true)
@@ -139,7 +139,7 @@ struct DistinctRun {
     layout: StateLayout,
     input: SendableRecordBatchStream,
     has_read: bool,
-    groups: Groups,
+    groups: DistinctGroups,
     /// True for a partial step, and for a last one once its memory was full.
     gives_states: bool,
     memory: MemoryReservation,
@@ -149,7 +149,7 @@ struct DistinctRun {
 }
 
 impl DistinctRun {
-    fn into_rows(self) -> Batches {
+    fn into_rows(self) -> BatchStream {
         let parts = stream::try_unfold(Some(self), |run| async move {
             let Some(run) = run else { return Ok(None) };
             run.next_rows().await.map(Some)
@@ -158,7 +158,7 @@ impl DistinctRun {
     }
 
     /// Reads until the input ends, groups of a sorted input are complete, or memory is full. Also returns the run, unless these are its last rows.
-    async fn next_rows(mut self) -> Result<(Batches, Option<Self>)> {
+    async fn next_rows(mut self) -> Result<(BatchStream, Option<Self>)> {
         while let Some(batch) = self.input.try_next().await? {
             if batch.num_rows() == 0 {
                 continue;
@@ -187,7 +187,7 @@ impl DistinctRun {
         Ok((empty.execute(0, self.context)?.boxed(), None))
     }
 
-    fn take_rows(&mut self, groups: EmitTo) -> Result<Batches> {
+    fn take_rows(&mut self, groups: EmitTo) -> Result<BatchStream> {
         if self.groups.is_empty() {
             return Ok(stream::empty().boxed());
         }
@@ -211,7 +211,7 @@ impl DistinctRun {
     }
 
     /// Writes the groups in memory and those of all further rows to files, and returns their results.
-    async fn spill_rest(mut self) -> Result<Batches> {
+    async fn spill_rest(mut self) -> Result<BatchStream> {
         self.gives_states = true;
         let (aggregate, layout) = (self.aggregate.clone(), self.layout.clone());
         let (context, metrics) = (Arc::clone(&self.context), self.spill_metrics.clone());

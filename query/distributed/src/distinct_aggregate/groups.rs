@@ -17,7 +17,7 @@ use datafusion::{
 
 use crate::run_aggregate::{are_sparse, evaluate, evaluate_passing};
 
-pub(super) struct Groups {
+pub(super) struct DistinctGroups {
     states: GroupStates,
     clustering: GroupClustering,
     /// The arguments of each function, or the columns of its state.
@@ -31,7 +31,7 @@ enum GroupStates {
     ByKeys(Box<dyn GroupValues>, Vec<Box<dyn GroupsAccumulator>>),
 }
 
-impl Groups {
+impl DistinctGroups {
     pub(super) fn new(aggregate: &AggregateExec) -> Result<Self> {
         let (keys, functions) = (aggregate.group_expr(), aggregate.aggr_expr());
         let operands = aggregate_expressions(functions, aggregate.mode(), keys.num_group_exprs())?;

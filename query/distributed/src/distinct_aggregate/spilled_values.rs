@@ -33,12 +33,12 @@ use datafusion::{
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{Batches, Plan, StateLayout};
+use super::{BatchStream, Plan, StateLayout};
 use crate::{StreamSourceExec, run_aggregate::evaluate};
 
 /// Returns readers of the files: one for each function with DISTINCT, and the last for the others.
 pub(super) async fn write_files(
-    mut states: Batches,
+    mut states: BatchStream,
     layout: &StateLayout,
     context: &TaskContext,
     metrics: &SpillMetrics,
@@ -75,7 +75,7 @@ pub(super) fn compute_totals(
     files: Vec<Plan>,
     aggregate: &AggregateExec,
     context: Arc<TaskContext>,
-) -> Result<Batches> {
+) -> Result<BatchStream> {
     let (keys, mut functions) =
         (aggregate.group_expr().num_group_exprs(), aggregate.aggr_expr().to_vec());
     let (distinct, others): (Vec<_>, Vec<_>) =
@@ -178,7 +178,7 @@ fn run_as(
     columns: Vec<PhysicalExprRef>,
     schema: SchemaRef,
     context: Arc<TaskContext>,
-) -> Batches {
+) -> BatchStream {
     let rows = stream::once(async move { plan.execute(0, context) }).try_flatten();
     rows.map(move |own| Ok(RecordBatch::try_new(Arc::clone(&schema), evaluate(&columns, &own?)?)?))
         .boxed()

@@ -20,7 +20,7 @@ use datafusion::{
 use futures::{StreamExt as _, stream};
 use hypertide_sql::functions::aggregate::has_small_states;
 
-use super::Batches;
+use super::BatchStream;
 
 /// Sorts and repartitions fill their batches by the number of rows. Such a batch of states takes this part of the memory: one in so many.
 const MEMORY_SHARE: usize = 32;
@@ -72,7 +72,7 @@ impl StateLayout {
 
     /// Cuts states into batches with about as many values as other batches have rows. Their order stays. A large group takes several
     /// rows, of which only the first has the states of the other functions.
-    pub(super) fn cut(&self, states: RecordBatch, context: &TaskContext) -> Result<Batches> {
+    pub(super) fn cut(&self, states: RecordBatch, context: &TaskContext) -> Result<BatchStream> {
         let size = context.session_config().batch_size();
         let lists: Vec<ListArray> =
             self.lists.iter().map(|at| states.column(*at).as_list().clone()).collect();

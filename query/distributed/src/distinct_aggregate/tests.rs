@@ -1,3 +1,5 @@
+//! Compares the operator with the aggregate of DataFusion.
+
 use arrow::{
     array::{ArrayRef, BooleanArray, Int64Array, StringArray},
     util::display::array_value_to_string,
