@@ -4,11 +4,10 @@ use std::{
     collections::BTreeSet,
     io,
     path::Path,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use anyhow::{Context, bail};
-use rand::Rng;
 use tokio::net::TcpListener;
 
 use crate::config::usage;
@@ -17,8 +16,8 @@ use crate::config::usage;
 const PORT_MIN: u16 = 10_000;
 /// First port of the ephemeral range, which Linux uses for outgoing connections, if it cannot be read from the system.
 const EPHEMERAL_MIN_DEFAULT: u16 = 32_768;
-/// Random ports to try before the system picks one.
-const ATTEMPTS: usize = 64;
+/// Time after which the search for a free port begins one port higher. With the default range, a round takes over five minutes.
+const PORT_TURN: Duration = Duration::from_millis(15);
 
 /// Time to wait for a port that is in use, and time between two attempts.
 const CLOSING: Duration = Duration::from_secs(1);
@@ -130,15 +129,26 @@ async fn any_port(host: &str, earlier: Option<&str>) -> io::Result<TcpListener> 
     if let Some((_, port)) = earlier.and_then(|earlier| split(earlier).ok()) {
         return this_port(host, port).await;
     }
-    let end = ephemeral_min().max(PORT_MIN + 1);
-    for _ in 0..ATTEMPTS {
-        let port = rand::rng().random_range(PORT_MIN..end);
-        match TcpListener::bind((host, port)).await {
+    // A name may have several addresses, and a port that is in use at one must not be taken at another.
+    let fallback = TcpListener::bind((host, 0)).await?;
+    let mut address = fallback.local_addr()?;
+    for port in ports_in_turn(UNIX_EPOCH.elapsed().unwrap_or_default(), ephemeral_min()) {
+        address.set_port(port);
+        match TcpListener::bind(address).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             bound_or_failed => return bound_or_failed,
         }
     }
-    TcpListener::bind((host, 0)).await
+    Ok(fallback)
+}
+
+/// Returns the ports below `end` in the order in which to try them. The clock chooses the first, so that all processes of a machine
+/// move on together: a random choice could take the port of a new node that is restarting.
+fn ports_in_turn(now: Duration, end: u16) -> impl Iterator<Item = u16> {
+    let ports = PORT_MIN..end.max(PORT_MIN + 1);
+    let count = ports.len();
+    let first = now.as_millis() / PORT_TURN.as_millis() % count as u128;
+    ports.cycle().skip(first as usize).take(count)
 }
 
 fn ephemeral_min() -> u16 {
@@ -183,6 +193,22 @@ mod tests {
         let first = bind(wish("127.0.0.1:0")).await.expect("some port is free").address;
         let again = Wish { earlier: Some(&first), ..wish("127.0.0.1:0") };
         assert_eq!(bind(again).await.expect("it is free again").address, first);
+    }
+
+    #[test]
+    fn a_picked_port_is_left_alone_for_five_minutes() {
+        let ports_at = |second| ports_in_turn(Duration::from_secs(second), EPHEMERAL_MIN_DEFAULT);
+        let picked: BTreeSet<u16> =
+            (200..500).flat_map(|second| ports_at(second).take(50)).collect();
+        assert_eq!(picked.len(), 300 * 50);
+        assert_eq!(BTreeSet::from_iter(ports_at(200)), (PORT_MIN..EPHEMERAL_MIN_DEFAULT).collect());
+    }
+
+    #[tokio::test]
+    async fn listeners_of_one_name_get_different_ports() {
+        let first = bind(wish("localhost:0")).await.expect("some port is free");
+        let second = bind(wish("localhost:0")).await.expect("another port is free");
+        assert_ne!(first.address, second.address);
     }
 
     #[tokio::test]

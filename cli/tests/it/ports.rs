@@ -9,9 +9,9 @@ fn free_base_port() -> u16 {
     let derived = [0, 1, 10, 11, 20, 21, 22, 40, 41, 42];
     let free =
         |base: &u16| derived.iter().all(|at| TcpListener::bind(("127.0.0.1", base + at)).is_ok());
-    // Tests in other processes search as well, so each begins elsewhere.
-    let first = 10_000 + u16::try_from(std::process::id() % 200).expect("it is small") * 100;
-    (first..first + 10_000).step_by(50).find(free).expect("some ports are free")
+    // Tests in other processes search as well, so each begins elsewhere. Nodes with port 0 take higher ports.
+    let first = 2_000 + u16::try_from(std::process::id() % 61).expect("it is small") * 50;
+    (first..10_000).step_by(50).find(free).expect("some ports are free")
 }
 
 async fn rows(cluster: &Cluster, node: &str) -> i64 {
