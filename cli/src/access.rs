@@ -93,7 +93,7 @@ struct Options {
     #[arg(long, env = "HYPERTIDE_MEMORY_MIB", value_name = "MIB")]
     memory_mib: Option<usize>,
     // Hidden, because only fault tests have a reason to change it.
-    /// Number of Raft log entries between two raft snapshots; a tenth of them stays in the log [default: 20000].
+    /// Number of Raft log entries between two raft snapshots of up to 20,000 chunks; a tenth of them stays in the log [default: 20000].
     #[arg(long, value_name = "ENTRIES", hide = true)]
     snapshot_entries: Option<u64>,
     /// Token from `hypertide token create`: the new node gets its certificate, and joins the cluster. Ignored once it has

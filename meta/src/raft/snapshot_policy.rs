@@ -15,10 +15,13 @@ use crate::node::Image;
 /// Free disk space below which the log is purged without regard to the archive, in bytes.
 const ARCHIVE_RESERVE_BYTES: u64 = 2 << 30;
 
-/// Returns the number of log entries between two passes over a catalog with so many chunks: `least`, doubled until there is an
-/// entry for each chunk.
+/// Number of chunks up to which passes keep their least distance. With the defaults, there is an entry for each chunk.
+const CHUNKS_PER_DISTANCE: u64 = 20_000;
+
+/// Returns the number of log entries between two passes over a catalog with so many chunks: `least`, which doubles with the chunks
+/// of a large catalog.
 pub(crate) fn entries_between_passes(least: u64, chunks: usize) -> u64 {
-    least * (chunks as u64).div_ceil(least).next_power_of_two()
+    least.saturating_mul((chunks as u64).div_ceil(CHUNKS_PER_DISTANCE).next_power_of_two())
 }
 
 /// Background task: requests raft snapshots and purges, until Raft stops.
@@ -35,8 +38,8 @@ pub(super) async fn keep_taking(
             (now.snapshot.map_or(0, |id| id.index), now.purged.map_or(0, |id| id.index))
         };
         let image = Arc::clone(&images.borrow());
-        let is_due = image.applied
-            >= taken + entries_between_passes(tuning.snapshot_entries, image.catalog.chunks.len());
+        let is_due = image.applied.saturating_sub(taken)
+            >= entries_between_passes(tuning.snapshot_entries, image.catalog.chunks.len());
         let needless = taken.saturating_sub(tuning.kept_entries);
         let needless = image
             .catalog
@@ -66,5 +69,10 @@ mod tests {
         let distances = [0, 20_000, 20_001, 1_000_000]
             .map(|chunks| super::entries_between_passes(20_000, chunks));
         assert_eq!(distances, [20_000, 20_000, 40_000, 1_280_000]);
+    }
+
+    #[test]
+    fn a_short_distance_holds_for_thousands_of_chunks() {
+        assert_eq!(super::entries_between_passes(200, 5_000), 200);
     }
 }
