@@ -266,6 +266,28 @@ async fn samples_of_all_protocols_answer_promql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_may_fill_a_column_of_a_series_but_not_change_it() {
+    let cluster = Cluster::start(1, 1);
+    let (http, client) = (cluster.endpoint("a1", "http"), cluster.connect("a1").await);
+    let write = |lines: &str| post(&http, "/write?db=prometheus", "", lines);
+    expect_answer(write("first value=1 1"), 204, &[]);
+    let trigger = "ALTER TABLE prometheus.series ADD team text;
+        CREATE FUNCTION edit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            new.team := 'north';
+            IF new.metric = 'changed' THEN new.labels := '{}'; ELSIF new.metric = 'dropped' THEN RETURN NULL; END IF;
+            RETURN new;
+        END $$;
+        CREATE TRIGGER t BEFORE INSERT ON prometheus.series FOR EACH ROW EXECUTE FUNCTION edit()";
+    assert_eq!(answer(&client, trigger).await, "");
+    for line in ["changed,host=a value=2 1", "dropped value=4 1"] {
+        expect_answer(write(line), 503, &["must not change or drop"]);
+    }
+    expect_answer(write("kept,host=a value=8 1"), 204, &[]);
+    let stored = "SELECT (metric, team, value) FROM prometheus.series FULL JOIN prometheus.samples USING (series_id) ORDER BY value";
+    assert_eq!(answer(&client, stored).await, "(first,,1) (kept,north,8)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_range_of_the_view_reads_the_series_of_its_days() {
     let cluster = Cluster::start(1, 1);
     let (http, client) = (cluster.endpoint("a1", "http"), cluster.connect("a1").await);

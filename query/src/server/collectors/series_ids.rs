@@ -35,6 +35,7 @@ const DAYS_MAX: usize = 64;
 const NEW_SERIES_MAX: usize = 16_384;
 /// Ids that a series tries.
 const PROBES_MAX: i64 = 64;
+const SERIES_KEY: &[&str] = &["series_id", "day"];
 
 type SharedDay = Arc<Mutex<KnownSeries>>;
 
@@ -157,7 +158,7 @@ async fn register_series(
     mut open: Vec<usize>,
     ids: &mut [Option<i64>],
 ) -> Result<(), Error> {
-    check_key(table, &["series_id", "day"])?;
+    check_key(table, SERIES_KEY)?;
     for probe in 0..PROBES_MAX {
         let id_of = |at: usize| wanted[at].1.id.wrapping_add(probe);
         let series = || open.iter().map(|at| wanted[*at]);
@@ -177,14 +178,11 @@ async fn register_series(
                 }))),
             ),
         ])?;
-        let found = KeyMatches::find(session, table, &rows, &["series_id", "day"]).await?;
-        let are_new = BooleanArray::from_iter(found.partners.iter().map(|own| Some(own.is_none())));
-        append(session, table, filter_record_batch(&rows, &are_new)?, ExistingKeys::Refuse).await?;
-        let comparisons = [found.comparison_of("metric")?, found.comparison_of("labels")?];
-        for (row, (at, partner)) in open.iter().zip(found.partners).enumerate() {
-            let is_own = partner
-                .is_none_or(|other| comparisons.iter().all(|compare| compare(row, other).is_eq()));
-            ids[*at] = is_own.then(|| id_of(*at));
+        let found = compare_series(session, table, &rows).await?;
+        let are_new = BooleanArray::from_iter(found.iter().map(|own| Some(own.is_none())));
+        append_series(session, table, filter_record_batch(&rows, &are_new)?).await?;
+        for (at, is_same) in open.iter().zip(found) {
+            ids[*at] = (is_same != Some(false)).then(|| id_of(*at));
         }
         open.retain(|at| ids[*at].is_none());
         if open.is_empty() {
@@ -192,6 +190,39 @@ async fn register_series(
         }
     }
     Ok(())
+}
+
+/// Returns for each row whether its id belongs to the same series, or `None` if the id is free.
+async fn compare_series(
+    session: &mut Session,
+    table: &Table,
+    rows: &RecordBatch,
+) -> Result<Vec<Option<bool>>, Error> {
+    let found = KeyMatches::find(session, table, rows, SERIES_KEY).await?;
+    let comparisons = [found.comparison_of("metric")?, found.comparison_of("labels")?];
+    let is_same = |row, other| comparisons.iter().all(|compare| compare(row, other).is_eq());
+    let partners = found.partners.iter().enumerate();
+    Ok(partners.map(|(row, partner)| partner.map(|other| is_same(row, other))).collect())
+}
+
+/// Commits new series, unless a trigger changes or drops one: a retry would give that a second id, or no query would find its samples.
+async fn append_series(
+    session: &mut Session,
+    table: &Table,
+    rows: RecordBatch,
+) -> Result<(), Error> {
+    if table.triggers.is_empty() || rows.num_rows() == 0 {
+        return append(session, table, rows, ExistingKeys::Refuse).await;
+    }
+    session.begin_together();
+    append(session, table, rows.clone(), ExistingKeys::Refuse).await?;
+    if compare_series(session, table, &rows).await?.iter().any(|is_same| *is_same != Some(true)) {
+        return Err(Error::of(
+            "27000",
+            "a trigger on prometheus.series must not change or drop a series",
+        ));
+    }
+    Box::pin(session.end_together()).await
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
