@@ -190,8 +190,9 @@ mod tests {
 
     #[tokio::test]
     async fn port_zero_takes_the_earlier_port_again() {
-        let first = bind(wish("127.0.0.1:0")).await.expect("some port is free").address;
-        let again = Wish { earlier: Some(&first), ..wish("127.0.0.1:0") };
+        // Within one turn, other tests would pick the same port of 127.0.0.1.
+        let first = bind(wish("127.0.0.2:0")).await.expect("some port is free").address;
+        let again = Wish { earlier: Some(&first), ..wish("127.0.0.2:0") };
         assert_eq!(bind(again).await.expect("it is free again").address, first);
     }
 
