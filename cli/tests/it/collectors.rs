@@ -279,10 +279,11 @@ async fn a_trigger_may_fill_a_column_of_a_series_but_not_change_it() {
         END $$;
         CREATE TRIGGER t BEFORE INSERT ON prometheus.series FOR EACH ROW EXECUTE FUNCTION edit()";
     assert_eq!(answer(&client, trigger).await, "");
-    for line in ["changed,host=a value=2 1", "dropped value=4 1"] {
-        expect_answer(write(line), 503, &["must not change or drop"]);
-    }
-    expect_answer(write("kept,host=a value=8 1"), 204, &[]);
+    expect_answer(
+        write("changed,host=a value=2 1\nkept,host=a value=8 1\ndropped value=4 1"),
+        400,
+        &["must not change or drop", "at 0 ms for changed{", "for dropped{}", "dropped=2"],
+    );
     let stored = "SELECT (metric, team, value) FROM prometheus.series FULL JOIN prometheus.samples USING (series_id) ORDER BY value";
     assert_eq!(answer(&client, stored).await, "(first,,1) (kept,north,8)");
 }

@@ -143,6 +143,25 @@ fn find_table<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Table, Error> 
         .ok_or_else(|| Error::of("42P01", format!("there is no table {SCHEMA}.{name}")))
 }
 
+/// Returns the points in the order of a part's range: the position among those of the kind, then kind, series and time.
+fn number_points(batch: &SampleBatch) -> impl Iterator<Item = (usize, (usize, u32, i64))> {
+    (batch.samples.iter().map(|own| (SAMPLES, own.series, own.micros)).enumerate())
+        .chain(batch.histograms.iter().map(|own| (HISTOGRAMS, own.series, own.micros)).enumerate())
+        .chain(batch.exemplars.iter().map(|own| (EXEMPLARS, own.series, own.micros)).enumerate())
+}
+
+/// Returns the time and series of the point at a position of a part's range.
+pub(super) fn name_point_at(batch: &SampleBatch, position: usize) -> String {
+    let (_, (_, series, micros)) =
+        number_points(batch).nth(position).expect("a range has only points");
+    name_point(batch, &batch.series[series as usize], micros)
+}
+
+fn name_point(batch: &SampleBatch, series: &SeriesEntry, micros: i64) -> String {
+    let labels = BTreeMap::from_iter(batch.labels(series));
+    format!("at {} ms for {}{labels:?}", micros / 1000, batch.metric(series))
+}
+
 fn list_points<'a>(
     session: &Session,
     catalog: &Catalog,
@@ -154,14 +173,9 @@ fn list_points<'a>(
     let mut points = [Vec::new(), Vec::new(), Vec::new()];
     for (part, (batch, own)) in batches.iter().zip(parts).enumerate() {
         let mut allowance = ChunkAllowance::new(session);
-        let all = (batch.samples.iter().map(|own| (SAMPLES, own.series, own.micros)).enumerate())
-            .chain(
-                batch.histograms.iter().map(|own| (HISTOGRAMS, own.series, own.micros)).enumerate(),
-            )
-            .chain(
-                batch.exemplars.iter().map(|own| (EXEMPLARS, own.series, own.micros)).enumerate(),
-            );
-        for (at, (kind, series, micros)) in all.skip(own.range.start).take(own.range.len()) {
+        for (at, (kind, series, micros)) in
+            number_points(batch).skip(own.range.start).take(own.range.len())
+        {
             let series = &batch.series[series as usize];
             match allowance.admit(catalog, tables[kind], micros, series.id) {
                 Ok(()) => {
@@ -242,18 +256,8 @@ fn keep_new_rows(
             Some(true) => outcome.repeated += 1,
             Some(false) => {
                 outcome.stored[kind] -= 1;
-                let (metric, labels) = (
-                    point.batch.metric(point.series),
-                    BTreeMap::from_iter(point.batch.labels(point.series)),
-                );
-                outcome.refused.add(
-                    1,
-                    0,
-                    format_args!(
-                        "another value is stored at {} ms for {metric}{labels:?}",
-                        point.micros / 1000
-                    ),
-                );
+                let name = name_point(point.batch, point.series, point.micros);
+                outcome.refused.add(1, 0, format_args!("another value is stored {name}"));
             }
         }
     }

@@ -25,7 +25,7 @@ use tokio::{
 use super::{
     CollectorEndpoints, SCHEMA,
     line_writer::write_lines,
-    sample_writer::write_samples,
+    sample_writer::{name_point_at, write_samples},
     series_ids::SeriesCache,
     table_access::{WRITE_TIMEOUT, within_deadline},
 };
@@ -188,13 +188,18 @@ impl GroupWriter {
                 Ok(()) => outcome.add(part.outcome),
                 Err(error) if !is_about_rows(&error) || points == 0 => return Err(error),
                 Err(error) if end - start == 1 || part.write.is_atomic => {
-                    let (line, error) = match part.write.points {
+                    let (line, cause) = match &part.write.points {
                         DecodedPoints::Lines(..) => {
-                            Box::pin(self.find_failing_line(part, error)).await?
+                            let (line, error) =
+                                Box::pin(self.find_failing_line(part, error)).await?;
+                            (line, error.message.clone())
                         }
-                        DecodedPoints::Samples(_) => (0, error),
+                        DecodedPoints::Samples(batch) if points == 1 => {
+                            (0, format!("{} {}", error.message, name_point_at(batch, start)))
+                        }
+                        DecodedPoints::Samples(_) => (0, error.message.clone()),
                     };
-                    outcome.refused.add(points, line as u32, &error.message);
+                    outcome.refused.add(points, line as u32, cause);
                 }
                 // The sender must learn the cause before its own wait ends.
                 Err(error) if began.elapsed() > WRITE_TIMEOUT * 2 / 3 => {
@@ -289,7 +294,7 @@ fn is_about_rows(error: &Error) -> bool {
     let is_of_trigger = error.context.is_some()
         && !is_about_cluster(error)
         && !has_class(error, &["40", "42", "55"]);
-    is_of_trigger || has_class(error, &["21", "22", "23", "428", "44", "54"])
+    is_of_trigger || has_class(error, &["21", "22", "23", "27", "428", "44", "54"])
 }
 
 /// Returns true if a request would fare no better alone, or may have committed.
