@@ -17,6 +17,7 @@ pub(crate) mod compiled;
 mod current_statement;
 pub mod cursors;
 pub mod database;
+mod definition_versions;
 mod emptied_tables;
 mod engine;
 pub(crate) mod exported_snapshots;

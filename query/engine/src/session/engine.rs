@@ -42,6 +42,7 @@ use hypertide_write::{
 use super::{
     compiled::CompiledWrites,
     database::{ScopedCatalog, ScopedImages},
+    definition_versions::DefinitionVersions,
     exported_snapshots::ExportedSnapshots,
     foreign_keys::ParentKeyCache,
     point_changes::{LoneRows, PointChange},
@@ -94,6 +95,8 @@ pub struct Engine {
     pub outdated_barriers: Arc<AtomicU8>,
     /// Rules and keys of tables that need no plan.
     pub compiled: Arc<CompiledWrites>,
+    /// The definitions with which the entries of caches were bound.
+    pub definition_versions: Arc<DefinitionVersions>,
     /// Data nodes that failed recently.
     pub suspects: Suspects,
     /// Response times of the data nodes.
@@ -187,6 +190,7 @@ impl Engine {
             sequences: SequenceReserves::new(Arc::clone(&catalog)),
             scoped_images: ScopedImages::new(Arc::clone(&catalog)),
             scoped: None,
+            definition_versions: Arc::default(),
             catalog,
             channels,
             runtime,

@@ -14,7 +14,7 @@ pub(crate) mod shapes;
 
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use arrow::datatypes::SchemaRef;
@@ -36,7 +36,7 @@ use super::{
     compiled::{CompiledInsert, InsertTemplate},
     routine_code::RoutineCode,
 };
-use crate::{Prepared, Session};
+use crate::{Engine, Prepared, Session};
 
 /// Numbers of entries, and of shapes without one, in a generation.
 const GENERATION_STATEMENTS: usize = 512;
@@ -53,7 +53,7 @@ pub struct StatementCache {
 #[derive(Debug)]
 pub(crate) struct CachedStatement {
     /// The catalog that it was bound with; `None` if it names nothing in it.
-    definitions: Option<Catalog>,
+    definitions: Option<Weak<Catalog>>,
     /// Types of the parameters, followed by those of the literals that became parameters.
     parameters: Vec<PgType>,
     pub(crate) functions: FunctionSlots,
@@ -77,9 +77,9 @@ pub(crate) enum StatementForm {
 
 impl CachedStatement {
     /// Creates an entry without parameters and functions.
-    pub(super) fn new(catalog: &Catalog, form: StatementForm) -> Self {
+    pub(super) fn new(engine: &Engine, catalog: &Catalog, form: StatementForm) -> Self {
         Self {
-            definitions: Some(catalog.only_definitions()),
+            definitions: Some(engine.share_definitions(catalog)),
             parameters: Vec::new(),
             functions: FunctionSlots::default(),
             columns: OnceLock::new(),
@@ -89,7 +89,9 @@ impl CachedStatement {
 
     /// Returns true if binding the text with this catalog would give the same statement.
     pub(super) fn is_valid_in(&self, catalog: &Catalog) -> bool {
-        self.definitions.as_ref().is_none_or(|own| own.shares_definitions(catalog))
+        self.definitions
+            .as_ref()
+            .is_none_or(|own| own.upgrade().is_some_and(|own| own.shares_definitions(catalog)))
     }
 
     /// The same for both catalogs of a snapshot.

@@ -304,3 +304,34 @@ fn cached_queries_follow_the_date_order_and_the_style_of_bytes() {
         assert!(twins.repeat(query).contains(row), "{setting}");
     }
 }
+
+#[test]
+fn an_outdated_entry_does_not_keep_its_definitions() {
+    let mut twins = TwinSessions::start();
+    let sql = "SELECT count(*) FROM m WHERE host = 'h1'";
+    let answer = twins.repeat(sql);
+    let entry =
+        twins.cached.cached_statement(&twins.cached.parse_whole(sql).unwrap()).unwrap().entry;
+    let image = twins.cached.engine.catalog.image();
+    for number in 0..20 {
+        twins.repeat(&format!("SELECT max(v) AS v{number} FROM m WHERE host = 'h1'"));
+    }
+    let snapshot = hypertide_distributed::Snapshot::newest_of(image);
+    assert!(entry.is_valid_at(&snapshot), "entries share one version");
+
+    let steps = (0..20).flat_map(|number| {
+        [format!("CREATE TABLE t{number} (id int)"), format!("INSERT INTO t{number} VALUES (1)")]
+    });
+    let mut migrating = twins.cluster.session();
+    for step in ["BEGIN".to_owned()].into_iter().chain(steps.clone()).chain(["ROLLBACK".to_owned()])
+    {
+        let output = twins.cluster.run(&mut migrating, &step);
+        assert!(!output.contains("ERROR"), "{step}: {output}");
+    }
+    assert!(entry.is_valid_at(&snapshot), "a block displaces no committed version");
+
+    steps.for_each(|step| twins.change(&step));
+    assert!(!entry.is_valid_at(&snapshot), "its version is gone");
+    assert_eq!(twins.repeat(sql), answer);
+    assert!(is_reusable(&twins.cluster, &mut twins.cached, sql));
+}

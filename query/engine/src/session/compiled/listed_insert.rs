@@ -110,7 +110,7 @@ impl Session {
                     or_planned(self.frame_of(Snapshot::newest_of(Arc::clone(image))).map(Some))?;
                 let insert = or_planned(CompiledInsert::new(frame, listed).await).map(Arc::new);
                 let form = StatementForm::Listed(Arc::clone(&listed.template), insert);
-                let entry = Arc::new(CachedStatement::new(&image.catalog, form));
+                let entry = Arc::new(CachedStatement::new(&self.engine, &image.catalog, form));
                 entries.insert(key, Arc::clone(&entry));
                 entry
             }

@@ -1,5 +1,7 @@
 //! The validity of a compiled part of a table that names types or routines.
 
+use std::sync::Weak;
+
 use hypertide_meta::catalog::{Catalog, CatalogScope};
 use hypertide_system_catalog::search_path::SearchPath;
 
@@ -8,7 +10,7 @@ use crate::session::Frame;
 /// The facts that decide what the names in a stored text, and in the bodies that it calls, mean.
 #[derive(Debug)]
 pub(super) struct NameContext {
-    definitions: Catalog,
+    definitions: Weak<Catalog>,
     path: SearchPath,
     /// The search skips the schemas that it may not use.
     role: String,
@@ -18,7 +20,7 @@ pub(super) struct NameContext {
 impl NameContext {
     pub(super) fn of(frame: &Frame) -> Self {
         Self {
-            definitions: frame.snapshot.image.catalog.only_definitions(),
+            definitions: frame.engine.share_definitions(&frame.snapshot.image.catalog),
             path: frame.path.clone(),
             role: frame.rights.name().to_owned(),
             scope: frame.engine.scope(),
@@ -26,9 +28,10 @@ impl NameContext {
     }
 
     pub(super) fn holds_in(&self, frame: &Frame) -> bool {
+        let catalog = &frame.snapshot.image.catalog;
         self.path == frame.path
             && self.role == frame.rights.name()
             && self.scope == frame.engine.scope()
-            && self.definitions.has_definitions_of(&frame.snapshot.image.catalog)
+            && self.definitions.upgrade().is_some_and(|own| own.has_definitions_of(catalog))
     }
 }

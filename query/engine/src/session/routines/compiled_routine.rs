@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock, Weak},
 };
 
 use hypertide_meta::catalog::Catalog;
@@ -53,7 +53,7 @@ pub(crate) struct CompiledRoutine {
 /// The prepared parts of a routine. They hold as long as names keep their meaning.
 #[derive(Debug)]
 pub(crate) struct RoutinePlans {
-    definitions: Catalog,
+    definitions: Weak<Catalog>,
     search_path: Option<String>,
     role: String,
     style: TextStyle,
@@ -121,14 +121,14 @@ impl CompiledRoutine {
         let style = session.settings.text_style();
         let mut plans = lock(&self.plans);
         plans.take_if(|plans| {
-            !plans.definitions.shares_definitions(&image.catalog)
+            !plans.definitions.upgrade().is_some_and(|own| own.shares_definitions(&image.catalog))
                 || plans.search_path.as_deref() != search_path
                 || plans.role != session.current_user()
                 || plans.style != style
         });
         Arc::clone(plans.get_or_insert_with(|| {
             Arc::new(RoutinePlans {
-                definitions: image.catalog.only_definitions(),
+                definitions: session.engine.share_definitions(&image.catalog),
                 search_path: search_path.map(str::to_owned),
                 role: session.current_user().to_owned(),
                 style,

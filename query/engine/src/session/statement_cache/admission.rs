@@ -164,7 +164,11 @@ impl ShapeCompiler<'_> {
             }
             compiled => compiled.ok().flatten(),
         };
-        let mut entry = CachedStatement::new(&frame.snapshot.image.catalog, StatementForm::Planned);
+        let mut entry = CachedStatement::new(
+            &frame.engine,
+            &frame.snapshot.image.catalog,
+            StatementForm::Planned,
+        );
         entry.functions = frame.take_slots();
         // The functions of a constraint run with the rights of another role than its statement.
         let may_call = entry.functions.is_empty() || self.shape.key.kind != TextKind::Constraint;
