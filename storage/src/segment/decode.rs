@@ -41,8 +41,8 @@ impl Segment {
         let header_bytes = header.len() as u64;
         let header = Header::from_bytes(key, header)
             .map_err(|fault| fault.at(key, "the header".to_owned()))?;
-        let merge = |entries: &Vec<Entry>| Stats::merge(entries.iter().map(|entry| &entry.stats));
-        let zones = header.columns.iter().map(merge).collect();
+        let merge = |entries: &[Entry]| Stats::merge(entries.iter().map(|entry| &entry.stats));
+        let zones = header.columns.iter().map(|entries| merge(entries)).collect();
         let mut rows = 0;
         let mut starts = Vec::with_capacity(header.block_rows.len());
         for block_rows in &header.block_rows {
@@ -61,7 +61,9 @@ impl Segment {
     /// Returns the approximate memory use in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.header.memory_bytes() + self.starts.len() * size_of::<u64>()
+        let texts: usize = self.zones.iter().map(Stats::text_bytes).sum();
+        let lists = size_of_val(&*self.zones) + size_of_val(&*self.starts);
+        size_of::<Self>() + self.header.memory_bytes() + lists + texts
     }
 
     /// Returns the encoded size of the header and all extents, in bytes.

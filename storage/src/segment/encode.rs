@@ -92,8 +92,8 @@ pub fn encode_with(
         block_rows: blocks.iter().map(|range| range.len() as u32).collect(),
         extent_bytes: extents.all.iter().map(|extent| extent.len() as u64).collect(),
         keys,
-        sketches,
-        columns,
+        sketches: sketches.into(),
+        columns: columns.into_iter().map(Box::from).collect(),
         bloom_filters,
     };
     Ok(EncodedSegment { header: header.to_bytes(key)?, extents: extents.all })

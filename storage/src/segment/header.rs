@@ -40,9 +40,9 @@ pub(super) struct Header {
     /// Index of the first row of each series.
     pub(super) keys: Keys,
     /// By column.
-    pub(super) sketches: Vec<Sketch>,
+    pub(super) sketches: Box<[Sketch]>,
     /// By column, then by block.
-    pub(super) columns: Vec<Vec<Entry>>,
+    pub(super) columns: Vec<Box<[Entry]>>,
     pub(super) bloom_filters: BloomPlaces,
 }
 
@@ -66,14 +66,13 @@ impl Header {
         Ok(frame::wrap(Address::header(key), &shape, &squeezed.unwrap_or(body)))
     }
 
-    /// Returns the approximate memory use in bytes.
+    /// Returns the approximate memory use in bytes, without the schema, which segments share.
     pub(super) fn memory_bytes(&self) -> usize {
         let texts = |entry: &Entry| size_of::<Entry>() + entry.stats.text_bytes();
         let entries: usize = self.columns.iter().flatten().map(texts).sum();
-        let fields: usize = self.schema.fields().iter().map(|field| field.size()).sum();
         let lists = self.block_rows.len() * size_of::<u32>() + self.extent_bytes.len() * 8;
         let filters = self.bloom_filters.len() * size_of::<((usize, usize), Place)>();
-        entries + fields + lists + filters + self.keys.memory_bytes() + size_of_val(&*self.sketches)
+        entries + lists + filters + self.keys.memory_bytes() + size_of_val(&*self.sketches)
     }
 
     /// Returns the location of every frame in the extents, with the column and the block of its address.
@@ -152,7 +151,7 @@ impl Header {
                 }
                 entries.push(Entry { place, stats });
             }
-            columns.push(entries);
+            columns.push(entries.into());
         }
         let counts = (schema.fields().len(), block_rows.len());
         let bloom_filters = read_bloom_places(reader, counts, &extent_bytes)?;

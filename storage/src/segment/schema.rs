@@ -1,6 +1,9 @@
 //! Binary encoding of a segment's schema.
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, LazyLock, Mutex, PoisonError, Weak},
+};
 
 use arrow::datatypes::{DataType, Field, Metadata, Schema, SchemaRef, TimeUnit};
 use hypertide_proto::schema::COLUMNS_MAX;
@@ -67,8 +70,35 @@ fn put_type(out: &mut Vec<u8>, data_type: &DataType) {
     }
 }
 
-/// Reads what [`put`] wrote.
+/// Reads what [`put`] wrote. Equal schemas share their memory, which exceeds the rest of a small segment's header.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<SchemaRef, CodecError> {
+    static IN_USE: LazyLock<Mutex<SharedSchemas>> = LazyLock::new(Mutex::default);
+    let schema = read_unshared(reader)?;
+    let mut encoded = Vec::new();
+    put(&mut encoded, &schema);
+    Ok(IN_USE.lock().unwrap_or_else(PoisonError::into_inner).share(encoded, schema))
+}
+
+/// The schemas that are in use, by their encoding.
+#[derive(Default)]
+struct SharedSchemas(HashMap<Vec<u8>, Weak<Schema>>);
+
+impl SharedSchemas {
+    fn share(&mut self, encoded: Vec<u8>, schema: Schema) -> SchemaRef {
+        if let Some(shared) = self.0.get(&encoded).and_then(Weak::upgrade) {
+            return shared;
+        }
+        if self.0.len() == self.0.capacity() {
+            self.0.retain(|_, schema| schema.strong_count() > 0);
+            self.0.reserve(self.0.len());
+        }
+        let schema = Arc::new(schema);
+        self.0.insert(encoded, Arc::downgrade(&schema));
+        schema
+    }
+}
+
+fn read_unshared(reader: &mut Reader<'_>) -> Result<Schema, CodecError> {
     let columns = reader.varint_u64()?;
     if columns > COLUMNS_MAX as u64 {
         return Err(CodecError::Wrong("there are more columns than a table can have"));
@@ -82,7 +112,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<SchemaRef, CodecError> {
         fields.push(Field::new(name, data_type, nullable).with_metadata(metadata));
     }
     let metadata = read_metadata(reader)?;
-    Ok(Arc::new(Schema::new(fields).with_metadata(metadata)))
+    Ok(Schema::new(fields).with_metadata(metadata))
 }
 
 fn read_metadata(reader: &mut Reader<'_>) -> Result<Metadata, CodecError> {
@@ -116,4 +146,34 @@ fn read_type(reader: &mut Reader<'_>) -> Result<DataType, CodecError> {
         DATE32 => DataType::Date32,
         id => return Err(CodecError::Unknown { what: "column type", id }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equal_schemas_are_shared() {
+        let read_back = |default: &str| {
+            let metadata = Metadata::from_iter([("default".to_owned(), default.to_owned())]);
+            let field = Field::new("value", DataType::Int64, true).with_metadata(metadata);
+            let mut encoded = Vec::new();
+            put(&mut encoded, &Schema::new(vec![field]));
+            read(&mut Reader::new(&encoded)).unwrap()
+        };
+        let first = read_back("1");
+        assert!(Arc::ptr_eq(&first, &read_back("1")));
+        assert_ne!(first, read_back("2"));
+    }
+
+    #[test]
+    fn unused_schemas_are_dropped() {
+        let mut schemas = SharedSchemas::default();
+        let kept = schemas.share(Vec::new(), Schema::empty());
+        for number in 0..1000u32 {
+            schemas.share(number.to_le_bytes().into(), Schema::empty());
+        }
+        assert!(schemas.0.len() < 10);
+        assert!(Arc::ptr_eq(&kept, &schemas.share(Vec::new(), Schema::empty())));
+    }
 }

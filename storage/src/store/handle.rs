@@ -31,10 +31,9 @@ use super::{
 };
 use crate::Error;
 
-/// Size of redb's page cache. Small, because extents are kept in the store's own cache.
-const CACHE_BYTES: usize = 1 << 20;
-/// Size of redb's page cache for a read-only file. Many of these are open, and only index pages need caching.
-const READ_CACHE_BYTES: usize = 256 << 10;
+/// Size of redb's page cache, which each open file has and fills with all that is written. Only index pages need it, because
+/// extents are kept in the store's own cache.
+const CACHE_BYTES: usize = 128 << 10;
 
 /// The open databases of a store, with a limit on their number.
 #[derive(Debug)]
@@ -244,7 +243,7 @@ impl Handle {
         let (disk, watched) = (self.disk.as_ref(), (chunk, &self.health));
         let reading = match to_write {
             true => None,
-            false => open_to_read(disk, &state.path, READ_CACHE_BYTES, &self.health)
+            false => open_to_read(disk, &state.path, CACHE_BYTES, &self.health)
                 .map_err(|error| refusal(watched, error))?,
         };
         let open = match reading {
