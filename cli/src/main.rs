@@ -190,7 +190,7 @@ fn execute(verb: Verb) -> anyhow::Result<()> {
         .build()?;
     let outcome = runtime.block_on(verb.run());
     // A thread that still reads a terminal or a file must not hold up the exit.
-    runtime.shutdown_background();
+    hypertide_query::shut_down_in_background(runtime);
     outcome
 }
 

@@ -26,5 +26,6 @@ pub use hypertide_planner::FragmentService;
 pub use hypertide_runtime::{
     Error, Settings, SqlState, TransactionStatus,
     metrics::{describe_metrics, register_statement_outcomes},
+    worker_pool::shut_down_in_background,
 };
 pub use hypertide_storage::batch::split_by_bytes;

@@ -7,7 +7,15 @@
 
 mod stall_monitor;
 
-use std::{fmt, future::Future, io, num::NonZero, panic, sync::LazyLock, thread};
+use std::{
+    fmt,
+    future::Future,
+    io,
+    num::NonZero,
+    panic,
+    sync::{LazyLock, mpsc},
+    thread,
+};
 
 use hypertide_sql::parser::limits::STACK_BYTES;
 use tokio::{
@@ -69,7 +77,7 @@ impl WorkerPool {
 impl Drop for WorkerPool {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            shut_down_in_background(runtime);
         }
     }
 }
@@ -77,6 +85,20 @@ impl Drop for WorkerPool {
 impl fmt::Debug for WorkerPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WorkerPool").finish_non_exhaustive()
+    }
+}
+
+/// Shuts a runtime down without waiting for its threads.
+///
+/// [`Runtime::shutdown_background`] detaches them while they exit. glibc's `pthread_detach` can then read a stack that is
+/// already unmapped, and the process crashes. So another thread joins them, and is detached before it can exit.
+pub fn shut_down_in_background(runtime: Runtime) {
+    let (sender, receiver) = mpsc::channel();
+    let joiner = thread::Builder::new().name("shutdown".to_owned()).stack_size(STACK_BYTES);
+    drop(joiner.spawn(move || drop(receiver.recv())));
+    // Fails if the system has refused the thread.
+    if let Err(mpsc::SendError(runtime)) = sender.send(runtime) {
+        runtime.shutdown_background();
     }
 }
 
@@ -99,7 +121,7 @@ pub fn cores() -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::mpsc, time::Duration};
+    use std::time::Duration;
 
     use super::*;
 

@@ -268,7 +268,7 @@ impl Victim {
 
     /// Closes all connections at once and answers nothing any more.
     fn kill(self) -> Node {
-        self.runtime.shutdown_background();
+        std::thread::spawn(|| drop(self.runtime)).join().unwrap();
         self.node
     }
 }

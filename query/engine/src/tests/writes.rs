@@ -20,7 +20,7 @@ fn rows_for_a_dead_data_node_go_to_a_new_chunk() {
     let cluster = Cluster::start(1);
     let dead = cluster.start_node_apart("dn2", 0);
     weeks(&cluster);
-    dead.shutdown_background();
+    drop(dead);
     let mut session = cluster.session();
     // A row for each week, so that one of them belongs to the dead node.
     let insert = "INSERT INTO weeks VALUES ('2026-01-02', 3), ('2026-02-02', 4)";
