@@ -24,6 +24,7 @@ mod exact;
 mod fuzz;
 mod journal;
 mod node;
+mod parallel;
 mod remains;
 mod rpc;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Encodes rows as a segment.
 
-use std::{ops::Range, panic::resume_unwind, sync::Arc, thread};
+use std::{ops::Range, sync::Arc};
 
 use arrow::{
     array::{Array, AsArray, Int64Array, RecordBatch},
@@ -18,7 +18,10 @@ use super::{
     sketch::{Sketch, hashes_of},
     stats::Stats,
 };
-use crate::codec::{self, CodecError, Shape};
+use crate::{
+    codec::{self, CodecError, Shape},
+    parallel::map_in_parallel,
+};
 
 /// An encoded segment: a header, and extents that hold the blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,7 +135,7 @@ impl SegmentEncoder {
         let mut entries = Vec::with_capacity(self.blocks.len());
         let mut sketch = Sketch::default();
         let blocks = Vec::from_iter(self.blocks.iter().enumerate());
-        let encoded = map_in_parallel(&blocks, self.helpers, |(block, range)| {
+        let encoded = map_in_parallel("encode", &blocks, self.helpers, |(block, range)| {
             self.encode_block(
                 Address::block(self.key, column, *block),
                 &array.slice(range.start, range.len()),
@@ -195,35 +198,6 @@ impl SegmentEncoder {
         });
         places.collect()
     }
-}
-
-/// Applies a function to all items, on this thread and up to `helpers` others. It does their work if they cannot start.
-fn map_in_parallel<T: Sync, R: Send>(
-    items: &[T],
-    helpers: usize,
-    work: impl Fn(&T) -> R + Sync,
-) -> Vec<R> {
-    let run = |share: &[T]| share.iter().map(&work).collect::<Vec<_>>();
-    let mut shares = items.chunks(items.len().div_ceil(helpers + 1).max(1));
-    let own = shares.next().unwrap_or_default();
-    thread::scope(|scope| {
-        let others: Vec<_> = shares
-            .map(|share| {
-                (
-                    share,
-                    thread::Builder::new().name("encode".into()).spawn_scoped(scope, || run(share)),
-                )
-            })
-            .collect();
-        let mut all = run(own);
-        for (share, helper) in others {
-            all.extend(helper.map_or_else(
-                |_| run(share),
-                |helper| helper.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            ));
-        }
-        all
-    })
 }
 
 fn invalid(column: &str, error: &CodecError) -> SegmentError {

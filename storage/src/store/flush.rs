@@ -25,6 +25,7 @@ use crate::{
     chunk::{Commit, FlushPlan, Released, last_reserved},
     compact::REWRITE_PATIENCE,
     journal::Change,
+    parallel::map_in_parallel,
     segment::{Effort, EncodeOptions, EncodedSegment, SEGMENT_ROWS_MAX, SegmentKey, encode_with},
     tables::Manifest,
     tombstone::{Delete, DeleteRun},
@@ -73,22 +74,11 @@ pub(super) fn flush_together(inner: &Inner, chunks: &[ChunkId]) {
             inner.retries.run((Task::Flush, chunk), Instant::now(), || flush_locked(inner, chunk));
         }
     };
-    let Some((own, others)) = chunks.split_first() else { return };
+    let Some(helpers) = chunks.len().checked_sub(1) else { return };
     // Opening may verify a whole file, which takes too long for the lock. The flush meets an error again.
     chunks.iter().for_each(|chunk| drop(inner.file(*chunk)));
     let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
-    std::thread::scope(|scope| {
-        for chunk in others {
-            if std::thread::Builder::new()
-                .name("flush".into())
-                .spawn_scoped(scope, || flush(*chunk))
-                .is_err()
-            {
-                flush(*chunk);
-            }
-        }
-        flush(*own);
-    });
+    map_in_parallel("flush", chunks, helpers, |chunk| flush(*chunk));
 }
 
 /// Writes the applied commits of a chunk to segments, if one of them has spilled parts.
