@@ -98,7 +98,7 @@ pub(super) const LONE: Workload = Workload {
 /// longer than a failover may, and `bystander` needs an otherwise idle cluster.
 pub(super) const ALL: Workload = Workload {
     name: "all",
-    about: "all workloads at once, except edges, retire, hold, bystander and lone",
+    about: "all workloads at once, except exchange, edges, retire, hold, schedule, bystander and lone",
     times: Times::Spread,
     conduct: ClientConduct::Cancelling,
     mix: &[
