@@ -335,14 +335,16 @@ async fn a_failed_disk_leaves_a_mark_until_the_next_start_has_verified_it() {
     obstacles.iter().for_each(|path| std::fs::create_dir(path).expect("a new name"));
     let node = cluster.node(1).clone();
     let writes = async {
-        for number in 0.. {
+        // Enough entries for a snapshot, but too few to get past the obstacles before it is taken.
+        for number in 0..40 {
             let command = table_command(&format!("t{number}"));
             drop(node.meta.propose(command, Instant::now() + Duration::from_secs(1)).await);
         }
+        tokio::time::sleep_until(soon().into()).await;
     };
     let failed = tokio::select! {
         error = node.meta.failed() => error,
-        () = writes => unreachable!("it never ends"),
+        () = writes => panic!("the node has not failed by the deadline"),
     };
     assert!(matches!(failed, Error::Storage(_)), "{failed}");
     let mark = cluster.dir(1).join("io_error");
