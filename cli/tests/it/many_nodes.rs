@@ -18,7 +18,7 @@ async fn create_table(client: &Client, rows: u32) {
         .expect("it is valid");
 }
 
-fn metric(cluster: &Cluster, node: &str, name: &str) -> u64 {
+pub(crate) fn metric(cluster: &Cluster, node: &str, name: &str) -> u64 {
     let all = http_get(&cluster.endpoint(node, "http"), "/metrics");
     let lines = all.lines().filter(|line| line.starts_with(name));
     lines

@@ -4,6 +4,7 @@ mod answer;
 mod empty_tables;
 mod fuzz;
 mod grammar;
+mod kept_plans;
 mod progress;
 mod random_queries;
 mod recorded;

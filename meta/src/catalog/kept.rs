@@ -131,6 +131,12 @@ impl Table {
         }
         table
     }
+
+    /// Returns true if two rows differ at most in the counter of chunk names.
+    #[must_use]
+    pub fn has_definition_of(&self, other: &Self) -> bool {
+        self == other || self.of_definitions() == other.of_definitions()
+    }
 }
 
 impl DataNode {

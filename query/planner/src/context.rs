@@ -159,8 +159,17 @@ impl QueryContext {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let count = self.setup.all_rules.len() - self.setup.own_rules.len();
         let rules = self.setup.all_rules.iter().take(count).cloned().collect();
-        let context = Self { rules, ..self.clone() };
-        DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await
+        Self { rules, ..self.clone() }.plan_operators(plan).await
+    }
+
+    /// Turns an optimized plan into operators, and applies the rules of this context.
+    async fn plan_operators(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
+            Arc::new(GapFillPlanner),
+            Arc::new(AsofPlanner),
+        ]);
+        let own = with_own_asof_joins(plan)?;
+        planner.create_physical_plan(own.as_ref().unwrap_or(plan), self).await
     }
 
     /// Finishes a plan from [`Self::create_local_plan`] by Hypertide's rules.
@@ -326,14 +335,7 @@ impl Session for QueryContext {
         if only_projects(plan) && !CaggTable::is_scanned_by(plan) {
             context.rules = Arc::clone(&self.setup.own_rules);
         }
-        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
-            Arc::new(GapFillPlanner),
-            Arc::new(AsofPlanner),
-        ]);
-        let own = with_own_asof_joins(plan)?;
-        self.prepare_to_run(
-            planner.create_physical_plan(own.as_ref().unwrap_or(plan), &context).await?,
-        )
+        self.prepare_to_run(context.plan_operators(plan).await?)
     }
 
     fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {

@@ -35,7 +35,7 @@ use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec, StatementContext}
 use hypertide_proto::predicate::{Term, Test, Value};
 use hypertide_sql::lower::constant_value;
 
-use self::expression_test::ExpressionTest;
+use self::expression_test::{ExpressionTest, test_slot};
 use super::{prune, stored_table::StoredTable};
 
 /// The operators of a query above the rows that it scans.
@@ -85,7 +85,8 @@ impl ScanShape {
         let plan = self.plan.clone().transform_up(|mut node| {
             if let LogicalPlan::TableScan(scan) = &mut node {
                 scan.source = Arc::clone(&source);
-                let slots = tests.iter().enumerate().map(|(at, test)| test.slot(at));
+                let slots =
+                    tests.iter().enumerate().map(|(at, test)| test_slot(at, test.operand.clone()));
                 if let Some(slots) = conjunction(slots) {
                     node = LogicalPlanBuilder::from(node).filter(slots)?.build()?;
                 }
@@ -159,7 +160,8 @@ fn with_constants_computed(condition: &Expr) -> Option<Expr> {
     Some(folded.ok()?.data)
 }
 
-fn is_term(condition: &Expr, table: &StoredTable) -> bool {
+/// Returns true if a scan selects exactly the rows that pass a condition.
+pub(super) fn is_term(condition: &Expr, table: &StoredTable) -> bool {
     let terms = prune::predicate(table.table(), std::slice::from_ref(condition)).terms;
     matches!(terms.as_slice(), [term] if !has_float_zero(term))
 }

@@ -69,7 +69,7 @@ fn find_order(plan: &LogicalPlan, only_renames: bool) -> Option<FirstChunks> {
     }
 }
 
-fn unaliased(expr: &Expr) -> &Expr {
+pub(super) fn unaliased(expr: &Expr) -> &Expr {
     if let Expr::Alias(alias) = expr { unaliased(&alias.expr) } else { expr }
 }
 

@@ -1,4 +1,4 @@
-//! Plan cache: the physical plans of [filtered scans](super::filtered_scan) and [joins](join_plans), shared by all sessions of an access node.
+//! Plan cache: the physical plans of [filtered scans](super::filtered_scan) and [other queries](local_plans), shared by all sessions of an access node.
 //!
 //! The key is the query after binding, not its text. So one plan serves prepared statements and statements with literals
 //! alike, and nothing has to be invalidated: names, rights and settings are checked before, by the binder or by the
@@ -8,8 +8,9 @@
 //! - A cached plan never runs. Each use gets operators with state and metrics of their own.
 //! - The cache is a [`GenerationCache`] of shapes, each with at most [`VARIANTS_MAX`] plans.
 
-mod join_plans;
-mod join_shape;
+mod gap_bounds;
+mod local_plans;
+mod query_shape;
 
 use std::{
     collections::VecDeque,
@@ -30,7 +31,7 @@ use hypertide_proto::{ids::TableId, predicate::Term};
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 use hypertide_sql::lower::only_projects;
 
-use self::join_plans::JoinPlans;
+use self::local_plans::LocalPlans;
 use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
@@ -64,7 +65,7 @@ pub(super) async fn physical_plan(
         )?
     } else {
         refresh_profiles(plan, 2, ctx).await?;
-        match join_plans::plan_joins(plan, ctx).await? {
+        match local_plans::plan_by_shape(plan, ctx).await? {
             Some(planned) => planned,
             None => ctx.create_physical_plan(&ctx.optimize(plan)?).await?,
         }
@@ -89,14 +90,16 @@ async fn optimize_shape(
 
 /// Physical plans by the queries that they answer.
 #[derive(Default)]
-pub(super) struct PlanCache(
-    GenerationCache<(LogicalPlan, Vec<TableId>), KeptPlans, GENERATION_SHAPES>,
-);
+pub(super) struct PlanCache {
+    plans: GenerationCache<(LogicalPlan, Vec<TableId>), KeptPlans, GENERATION_SHAPES>,
+    /// Hashes of the keys that were planned, but perhaps not kept.
+    sightings: GenerationCache<u64, (), GENERATION_SHAPES>,
+}
 
 #[derive(Clone)]
 enum KeptPlans {
     Scan(Arc<ShapePlans>),
-    Join(Arc<JoinPlans>),
+    Local(Arc<LocalPlans>),
 }
 
 /// The plans of one shape for rows with different traits. The oldest comes first.
@@ -132,15 +135,15 @@ impl PlanCache {
         }
         let table = shape.table.table();
         let key = (shape.plan.clone(), vec![table.id]);
-        if let Some(KeptPlans::Scan(plans)) = self.0.get(&key)
-            && plans.shape.table.table() == table
+        if let Some(KeptPlans::Scan(plans)) = self.plans.get(&key)
+            && plans.shape.table.table().has_definition_of(table)
         {
             return Some(plans);
         }
         is_small(&shape.plan).then(|| {
             let plans =
                 Arc::new(ShapePlans { shape: shape.clone(), variants: PlanVariants::new() });
-            self.0.insert(key, KeptPlans::Scan(Arc::clone(&plans)));
+            self.plans.insert(key, KeptPlans::Scan(Arc::clone(&plans)));
             plans
         })
     }

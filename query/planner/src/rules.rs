@@ -172,7 +172,7 @@ impl PhysicalOptimizerRule for InterruptibleRule {
 }
 
 /// Returns an operator over other inputs.
-fn with_inputs(node: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+pub(crate) fn with_inputs(node: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
     check_interrupt()?;
     if node.children().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
         return Ok(Arc::clone(node));

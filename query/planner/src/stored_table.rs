@@ -29,7 +29,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use crate::{first_chunks::take_slices, prune};
+use crate::{filtered_scan::expression_test::as_test_slot, first_chunks::take_slices, prune};
 
 /// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
 /// scan finds the chunks in the snapshot of its statement.
@@ -284,13 +284,17 @@ impl TableProvider for StoredTable {
         TableType::Base
     }
 
-    /// Every filter is inexact: the scan uses it to skip chunks and blocks, and DataFusion applies it again above
-    /// the scan.
+    /// A filter is inexact: the scan uses it to skip chunks and blocks, and DataFusion applies it again above the scan. The
+    /// exception is a slot on a column, for which the [plan cache](crate::plan_cache) gives the scan an exact test.
     fn supports_filters_pushdown(
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+        let support = |filter: &&Expr| match as_test_slot(filter) {
+            Some((_, Expr::Column(_))) => TableProviderFilterPushDown::Exact,
+            _ => TableProviderFilterPushDown::Inexact,
+        };
+        Ok(filters.iter().map(support).collect())
     }
 
     async fn scan(

@@ -72,12 +72,6 @@ impl ExpressionTest {
         Some(Self { operand, operator, values: values.collect::<Option<_>>()? })
     }
 
-    /// Returns the condition that a plan has in place of the test with this position.
-    pub(super) fn slot(&self, position: usize) -> Expr {
-        let slot = TestSlot(position, Signature::any(1, Volatility::Immutable));
-        ScalarUDF::new_from_impl(slot).call(vec![self.operand.clone()])
-    }
-
     fn applied_to(&self, operand: PhysicalExprRef, rows: &Schema) -> Result<PhysicalExprRef> {
         let mut values: Vec<_> = self.values.iter().cloned().map(expressions::lit).collect();
         match values.len() {
@@ -85,6 +79,19 @@ impl ExpressionTest {
             _ => expressions::in_list(operand, values, &false, rows),
         }
     }
+}
+
+/// Returns the condition that a plan has in place of the test with this position, which must reject NULL.
+pub(crate) fn test_slot(position: usize, operand: Expr) -> Expr {
+    let slot = TestSlot(position, Signature::any(1, Volatility::Immutable));
+    ScalarUDF::new_from_impl(slot).call(vec![operand])
+}
+
+/// Returns the position and the operand of a [`test_slot`]; `None` for other expressions.
+pub(crate) fn as_test_slot(expr: &Expr) -> Option<(usize, &Expr)> {
+    let Expr::ScalarFunction(call) = expr else { return None };
+    let TestSlot(position, _) = call.func.inner().downcast_ref()?;
+    Some((*position, call.args.first()?))
 }
 
 /// Returns an expression in the form for a [`TestSlot`]; `None` if it belongs to one statement. Also for a cast, which the
@@ -172,7 +179,15 @@ impl ScalarUDFImpl for TestSlot {
         Ok(DataType::Boolean)
     }
 
-    fn invoke_with_args(&self, _arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        internal_err!("a plan has run without one of its tests")
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    /// The optimizer tries a condition with NULL before it copies it across an outer join.
+    fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        match arguments.args.iter().all(|operand| operand.data_type().is_null()) {
+            true => Ok(ColumnarValue::Scalar(ScalarValue::Boolean(None))),
+            false => internal_err!("a plan has run without one of its tests"),
+        }
     }
 }
