@@ -16,12 +16,15 @@ use datafusion::{
 use hypertide_distributed::AttemptTerms;
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::tree::BoundQuery,
+    binder::tree::{BoundQuery, Scalar, ScalarKind},
     lower::{Environment, QueryTemplate, ScanConditions},
 };
 
 use super::{
-    catalog_function::slot::is_slot_call,
+    catalog_function::{
+        call_order::{rewrite_relations, rewrite_scalars},
+        slot::is_slot_call,
+    },
     context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, divide_conditions, tested_rows},
     plan_cache::ShapePlans,
@@ -147,6 +150,27 @@ async fn start_scan(
         }
     };
     query_task::execute_physical(ctx, plan).await
+}
+
+/// Turns the last parameters of a query back into the literals for which they stand. Labels of enums remain, since planning checks
+/// only those of parameters.
+pub fn restore_literals(query: &mut BoundQuery, literals: &[ScalarValue]) {
+    if literals.is_empty() {
+        return;
+    }
+    let first = query.parameters.len() - literals.len();
+    query.parameters.truncate(first);
+    let mut restore = |part: &mut Scalar| {
+        if let (ScalarKind::Parameter(at), None) = (&part.kind, part.pg_type.enum_id())
+            && let Some(value) = at.checked_sub(first).and_then(|at| literals.get(at))
+        {
+            part.kind = ScalarKind::Constant(value.clone());
+        }
+        part.widen_constant();
+    };
+    rewrite_relations(&mut query.relation, &mut |part| {
+        part.each_scalar_mut(&mut |scalar| rewrite_scalars(scalar, &mut restore));
+    });
 }
 
 /// Returns a stream of the rows in batches of the usual size.

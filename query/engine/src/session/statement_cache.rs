@@ -3,10 +3,12 @@
 //! - An entry is used only while the definitions of the catalog, which include roles and rights, are those that it was bound with. In
 //!   REPEATABLE READ, so must be those of the snapshot.
 //! - An entry holds nothing of a session. Its routines and sequences are [slots](function_slots), which each execution fills.
-//! - Statements that hold a value of the clock, rows of system tables or a warning are planned each time.
+//! - A query that needs a plan gets it from its [bound form](bound_queries).
+//! - Statements that hold a value of the clock, rows of system tables or a warning are bound each time.
 //! - The cache reports no error of binding: the statement is then planned from its own syntax tree.
 
 mod admission;
+mod bound_queries;
 pub(crate) mod changes;
 pub(crate) mod function_slots;
 pub(super) mod named;
@@ -14,7 +16,7 @@ pub(crate) mod shapes;
 
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock},
 };
 
 use arrow::datatypes::SchemaRef;
@@ -23,10 +25,10 @@ use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::Catalog;
 use hypertide_planner::{reusable_query::ReusableQuery, row_program::RowProgram};
 use hypertide_runtime::generation_cache::GenerationCache;
-use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
+use hypertide_sql::{binder::tree::BoundQuery, parser::Statement, pg_types::pg_type::PgType};
 use sqlparser::ast::Statement as Ast;
 
-pub(crate) use self::admission::StatementKind;
+pub(crate) use self::{admission::StatementKind, bound_queries::QuerySource};
 use self::{
     changes::ChangePool,
     function_slots::FunctionSlots,
@@ -34,6 +36,7 @@ use self::{
 };
 use super::{
     compiled::{CompiledInsert, InsertTemplate},
+    definition_versions::BoundDefinitions,
     routine_code::RoutineCode,
 };
 use crate::{Engine, Prepared, Session};
@@ -52,14 +55,17 @@ pub struct StatementCache {
 /// The outcome of compiling a shape.
 #[derive(Debug)]
 pub(crate) struct CachedStatement {
-    /// The catalog that it was bound with; `None` if it names nothing in it.
-    definitions: Option<Weak<Catalog>>,
+    definitions: BoundDefinitions,
+    /// False for a query that names nothing in the catalog.
+    pub(crate) uses_catalog: bool,
     /// Types of the parameters, followed by those of the literals that became parameters.
     parameters: Vec<PgType>,
     pub(crate) functions: FunctionSlots,
     /// The columns of its result, once it was described.
     pub(crate) columns: OnceLock<Option<SchemaRef>>,
     pub(crate) form: StatementForm,
+    /// A query, for the executions that its form leaves to a plan.
+    bound: Option<BoundQuery>,
 }
 
 #[derive(Debug)]
@@ -79,19 +85,19 @@ impl CachedStatement {
     /// Creates an entry without parameters and functions.
     pub(super) fn new(engine: &Engine, catalog: &Catalog, form: StatementForm) -> Self {
         Self {
-            definitions: Some(engine.share_definitions(catalog)),
+            definitions: engine.share_definitions(catalog),
+            uses_catalog: true,
             parameters: Vec::new(),
             functions: FunctionSlots::default(),
             columns: OnceLock::new(),
             form,
+            bound: None,
         }
     }
 
     /// Returns true if binding the text with this catalog would give the same statement.
     pub(super) fn is_valid_in(&self, catalog: &Catalog) -> bool {
-        self.definitions
-            .as_ref()
-            .is_none_or(|own| own.upgrade().is_some_and(|own| own.shares_definitions(catalog)))
+        self.definitions.hold_in(catalog)
     }
 
     /// The same for both catalogs of a snapshot.
@@ -99,12 +105,13 @@ impl CachedStatement {
         snapshot.view.iter().chain([&snapshot.image]).all(|own| self.is_valid_in(&own.catalog))
     }
 
-    pub(crate) const fn uses_catalog(&self) -> bool {
-        self.definitions.is_some()
-    }
-
     const fn is_compiled(&self) -> bool {
         !matches!(self.form, StatementForm::Planned)
+    }
+
+    /// Returns false for a shape that each execution must bind.
+    const fn is_bound(&self) -> bool {
+        self.is_compiled() || self.bound.is_some()
     }
 
     pub(crate) fn query(&self) -> Option<&ReusableQuery> {
@@ -112,8 +119,8 @@ impl CachedStatement {
     }
 }
 
-/// A compiled entry, as found for one statement.
-#[derive(Debug)]
+/// An entry, as found for one statement.
+#[derive(Clone, Debug)]
 pub(crate) struct StatementHit {
     pub(crate) entry: Arc<CachedStatement>,
     /// Values of the literals in whose place the entry has parameters.
@@ -140,21 +147,25 @@ impl Session {
     pub(crate) fn cached_statement(&self, prepared: &Prepared) -> Option<StatementHit> {
         let Statement::Query(ast) = &*prepared.statement else { return None };
         let shapes = StatementShapes::of(self, prepared, ast)?;
-        Some(shapes.find_runnable(&self.engine.catalog.image().catalog)?.1)
+        Some(
+            shapes
+                .find_runnable(&self.engine.catalog.image().catalog, CachedStatement::is_compiled)?
+                .1,
+        )
     }
 
-    /// Notes that the running query is about to be planned. If its shape has run before, compiles it for later executions.
+    /// Notes that the running query is about to be planned, and compiles its shape if that has run before. Returns its entry, if it
+    /// need not be bound.
     pub(crate) async fn admit_statement(
         &self,
         prepared: &Prepared,
         query: &Ast,
         values: &[ScalarValue],
-    ) {
+    ) -> Option<StatementHit> {
+        let shapes = StatementShapes::of(self, prepared, query)?;
         // The plan meets an error of the frame again, unless it finds a newer catalog.
-        if let Some(shapes) = StatementShapes::of(self, prepared, query)
-            && let Ok(frame) = self.frame_of(Snapshot::newest_of(self.engine.catalog.image()))
-        {
-            shapes.admit(&frame, StatementKind::Query(values)).await;
-        }
+        let frame = self.frame_of(Snapshot::newest_of(self.engine.catalog.image())).ok()?;
+        shapes.admit(&frame, StatementKind::Query(values)).await;
+        Some(shapes.find_runnable(&frame.snapshot.image.catalog, |own| own.bound.is_some())?.1)
     }
 }

@@ -31,6 +31,7 @@ use crate::{
         Frame,
         frame::{CatalogUse, ComputedTables},
         plan_query::plan_query,
+        statement_cache::QuerySource,
     },
 };
 
@@ -171,22 +172,20 @@ async fn run_calls(
 /// Runs a query that calls no administrative function, and so may be planned and run more than once.
 async fn run_plain(
     session: &mut Session,
-    query: &Ast,
+    ast: &Ast,
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    session.admit_statement(prepared, query, &values).await;
+    let hit = session.admit_statement(prepared, ast, &values).await;
+    let query = &QuerySource { ast, values: &values, hit };
     if session.repeats_reads() {
         let frame = session.frame().await?;
-        let plan = plan_query(&frame, query, &values).await?;
+        let plan = query.plan(&frame).await?;
         return Ok(reply(prepared, start_query(session, &frame, &plan).await?));
     }
-    let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
+    let (frame, plan) = plan_beside_barrier(session, query).await?;
     if frame.link.has_calls() {
-        return Ok(reply(
-            prepared,
-            Box::pin(run_calling(session, frame, plan, query, &values)).await?,
-        ));
+        return Ok(reply(prepared, Box::pin(run_calling(session, frame, plan, query)).await?));
     }
     let stream = plan.execute(&frame.ctx).await?;
     Ok(reply(
@@ -201,8 +200,7 @@ async fn run_calling(
     session: &mut Session,
     mut frame: Frame,
     mut plan: Arc<QueryPlan>,
-    query: &Ast,
-    values: &[ScalarValue],
+    query: &QuerySource<'_>,
 ) -> Result<SendableRecordBatchStream, Error> {
     let mut attempts = 0;
     while frame.link.needs_session() {
@@ -215,7 +213,7 @@ async fn run_calling(
             return Ok(rows);
         }
         frame = session.frame().await?;
-        plan = plan_query(&frame, query, values).await?;
+        plan = query.plan(&frame).await?;
     }
     start_query(session, &frame, &plan).await
 }
@@ -224,13 +222,12 @@ async fn run_calling(
 /// catalog was too old. A query that uses no catalog, such as `SELECT 1`, takes no barrier.
 async fn plan_beside_barrier(
     session: &mut Session,
-    query: &Ast,
-    values: &[ScalarValue],
+    query: &QuerySource<'_>,
 ) -> Result<(Frame, Arc<QueryPlan>), Error> {
     let local = session.near_snapshot();
     let local = session.frame_of(local)?;
-    let planning = plan_query(&local, query, values);
-    let names_tables = walk_relations(query, |_| ControlFlow::Break(())).is_break();
+    let planning = query.plan(&local);
+    let names_tables = walk_relations(query.ast, |_| ControlFlow::Break(())).is_break();
     let (frame, plan) = if names_tables {
         tokio::join!(session.frame(), planning)
     } else {
@@ -245,13 +242,13 @@ async fn plan_beside_barrier(
     };
     let frame = frame?;
     let is_valid = local.catalog_use() <= CatalogUse::Definitions
-        && local.snapshot.image.catalog.shares_definitions(&frame.snapshot.image.catalog);
+        && local.snapshot.image.catalog.has_definitions_of(&frame.snapshot.image.catalog);
     // The calls of routines belong to the frame in which they were bound.
     let is_same =
         Arc::ptr_eq(&local.snapshot.image, &frame.snapshot.image) && !local.link.has_calls();
     let plan = match is_valid || is_same {
         true => plan?,
-        false => plan_query(&frame, query, values).await?,
+        false => query.plan(&frame).await?,
     };
     Ok((frame, plan))
 }

@@ -7,7 +7,10 @@ use goldenscript::{Command, Context};
 use hypertide_sql::parser::set::SettingScope;
 use test_each_file::test_each_path;
 
-use super::{cluster::Cluster, statement_cache::is_reusable};
+use super::{
+    cluster::Cluster,
+    statement_cache::{is_reusable, offer_query},
+};
 use crate::Session;
 
 test_each_path! { in "./query/engine/src/testscripts/alter_table" as alter_table => run_script }
@@ -70,6 +73,10 @@ impl goldenscript::Runner for Script {
         let known = self.sessions.remove(&prefix);
         let mut session = known.unwrap_or_else(|| self.session());
         session.ddl_fences.are_forbidden = context.tags.contains(UNFENCED);
+        // In the second run of a script, the statement cache binds the queries.
+        if self.zone == NEW_YORK {
+            offer_query(&self.cluster, &mut session, &command.name);
+        }
         let output = self.cluster.run(&mut session, &command.name);
         if is_reusable(&self.cluster, &mut session, &command.name) {
             let cached = self.cluster.run(&mut session, &command.name);

@@ -1,5 +1,6 @@
 //! Tests that queries from the statement cache answer as planned ones do, whatever changes between their executions.
 
+mod bound_queries;
 mod calls;
 mod literals;
 mod row_programs;
@@ -10,22 +11,26 @@ use sqlparser::ast::Statement as Ast;
 
 use super::cluster::Cluster;
 use crate::{
-    Session,
+    Prepared, Session,
     dml::change::part_programs::compile_parts,
     session::statement_cache::{StatementForm, shapes::StatementShapes},
 };
 
-/// Offers a query that has just run to the cache for the second time. Returns true if it runs from there now, and calls no function
-/// of its session.
-pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -> bool {
+/// Offers a query to the cache, as an execution does; `None` for other statements.
+pub(super) fn offer_query(cluster: &Cluster, session: &mut Session, sql: &str) -> Option<Prepared> {
     // An error of the parser would fail an open block.
-    if session.status() != TransactionStatus::Idle {
-        return false;
-    }
-    let Ok(prepared) = session.parse(sql) else { return false };
-    let Statement::Query(ast) = &*prepared.statement else { return false };
+    let is_idle = session.status() == TransactionStatus::Idle;
+    let prepared = is_idle.then(|| session.parse(sql))?.ok()?;
+    let Statement::Query(ast) = &*prepared.statement else { return None };
     cluster.block_on(session.admit_statement(&prepared, ast, &[]));
-    session.cached_statement(&prepared).is_some_and(|hit| hit.entry.functions.is_empty())
+    Some(prepared)
+}
+
+/// Offers a query that has just run for the second time. Returns true if it runs without a plan now, and calls no function of its
+/// session.
+pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -> bool {
+    let hit = offer_query(cluster, session, sql).and_then(|own| session.cached_statement(&own));
+    hit.is_some_and(|hit| hit.entry.functions.is_empty())
 }
 
 /// A session with the cache and one without, which get the same statements.

@@ -452,13 +452,13 @@ fn any_scalar(relation: &Relation, test: fn(&Scalar) -> bool) -> bool {
 }
 
 /// Calls `change` for each part of an expression after its operands. Does not enter the relations of subqueries.
-pub(super) fn rewrite_scalars(scalar: &mut Scalar, change: &mut dyn FnMut(&mut Scalar)) {
+pub(crate) fn rewrite_scalars(scalar: &mut Scalar, change: &mut dyn FnMut(&mut Scalar)) {
     scalar.each_operand_mut(&mut |operand| rewrite_scalars(operand, change));
     change(scalar);
 }
 
 /// Calls `change` for each relation after its inputs and subqueries, and once within each common table expression.
-pub(super) fn rewrite_relations(relation: &mut Relation, change: &mut dyn FnMut(&mut Relation)) {
+pub(crate) fn rewrite_relations(relation: &mut Relation, change: &mut dyn FnMut(&mut Relation)) {
     rewrite_with(relation, &mut HashMap::new(), change);
 }
 

@@ -166,6 +166,8 @@ impl ShapeLiteral {
             Value::Number(digits, false) if !digits.contains('_') => {
                 let text = if is_negated { format!("-{digits}") } else { digits.clone() };
                 let pg_type = number_type(&text);
+                // Another sign would make the least value of a type overflow, while the binder picks a wider type.
+                (pg_type == number_type(digits)).then_some(())?;
                 (digits.clone(), text, Some(pg_type))
             }
             _ => return None,
@@ -208,8 +210,11 @@ fn literal_in(expr: &Expr) -> Option<&ValueWithSpan> {
 fn needs_literals(expr: &Expr) -> bool {
     match expr {
         // Each comparison gives a literal on the left a type of its own, but a parameter has only one.
-        Expr::Between { expr, .. } | Expr::InList { expr, .. } => may_lack_type(expr),
+        Expr::Between { expr, .. } | Expr::InList { expr, .. } if may_lack_type(expr) => true,
         // The binder warns of an address in PostgreSQL's form.
+        Expr::InList { expr, list, .. } => {
+            is_ctid(expr) && list.iter().any(|own| literal_in(own).is_some())
+        }
         Expr::BinaryOp { left, right, .. } => [(left, right), (right, left)]
             .iter()
             .any(|(one, other)| is_ctid(one) && literal_in(other).is_some()),
@@ -225,6 +230,7 @@ fn needs_literals(expr: &Expr) -> bool {
 
 fn is_ctid(expr: &Expr) -> bool {
     match expr {
+        Expr::Nested(inner) => is_ctid(inner),
         Expr::Identifier(name) => fold(name) == "ctid",
         Expr::CompoundIdentifier(parts) => parts.last().is_some_and(|name| fold(name) == "ctid"),
         _ => false,

@@ -1,16 +1,14 @@
 //! The validity of a compiled part of a table that names types or routines.
 
-use std::sync::Weak;
-
-use hypertide_meta::catalog::{Catalog, CatalogScope};
+use hypertide_meta::catalog::CatalogScope;
 use hypertide_system_catalog::search_path::SearchPath;
 
-use crate::session::Frame;
+use crate::session::{Frame, definition_versions::BoundDefinitions};
 
 /// The facts that decide what the names in a stored text, and in the bodies that it calls, mean.
 #[derive(Debug)]
 pub(super) struct NameContext {
-    definitions: Weak<Catalog>,
+    definitions: BoundDefinitions,
     path: SearchPath,
     /// The search skips the schemas that it may not use.
     role: String,
@@ -32,6 +30,6 @@ impl NameContext {
         self.path == frame.path
             && self.role == frame.rights.name()
             && self.scope == frame.engine.scope()
-            && self.definitions.upgrade().is_some_and(|own| own.has_definitions_of(catalog))
+            && self.definitions.hold_in(catalog)
     }
 }

@@ -2,10 +2,9 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{Arc, Mutex, OnceLock},
 };
 
-use hypertide_meta::catalog::Catalog;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::StatementVariables,
@@ -21,7 +20,10 @@ use hypertide_sql::{
 use super::{lock, simple_expression::SimpleExpression, variable_types::VariableType};
 use crate::{
     Engine, Prepared, Session,
-    session::routine_code::{CodeLanguage, CodeParameter, CodeResult, RoutineCode},
+    session::{
+        definition_versions::BoundDefinitions,
+        routine_code::{CodeLanguage, CodeParameter, CodeResult, RoutineCode},
+    },
 };
 
 /// The variables of a trigger function.
@@ -53,7 +55,7 @@ pub(crate) struct CompiledRoutine {
 /// The prepared parts of a routine. They hold as long as names keep their meaning.
 #[derive(Debug)]
 pub(crate) struct RoutinePlans {
-    definitions: Weak<Catalog>,
+    definitions: BoundDefinitions,
     search_path: Option<String>,
     role: String,
     style: TextStyle,
@@ -121,7 +123,7 @@ impl CompiledRoutine {
         let style = session.settings.text_style();
         let mut plans = lock(&self.plans);
         plans.take_if(|plans| {
-            !plans.definitions.upgrade().is_some_and(|own| own.shares_definitions(&image.catalog))
+            !plans.definitions.hold_in(&image.catalog)
                 || plans.search_path.as_deref() != search_path
                 || plans.role != session.current_user()
                 || plans.style != style

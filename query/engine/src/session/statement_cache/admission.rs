@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::ScalarValue;
 use futures::future::BoxFuture;
 use hypertide_planner::{
-    cagg::finer_cagg::add_bucketed_tables, query_task::on_query_threads,
+    cagg::finer_cagg::add_bucketed_tables, query_plan::QueryPlan, query_task::on_query_threads,
     reusable_query::ReusableQuery, row_program::RowProgram,
 };
 use hypertide_runtime::Error;
@@ -27,6 +27,7 @@ use sqlparser::ast::Statement as Ast;
 
 use super::{
     CachedStatement, StatementForm, StatementHit,
+    bound_queries::is_worth_keeping,
     changes::{PartCompiler, compile_change},
     shapes::{StatementKey, StatementShape, StatementShapes, TextKind},
 };
@@ -50,8 +51,8 @@ pub(crate) enum StatementKind<'a> {
     Change(PartCompiler),
 }
 
-/// A form with the types of its parameters; `None` if the shape must be planned.
-type CompiledShape = Result<Option<(StatementForm, Vec<PgType>)>, Error>;
+/// A form, the types of its parameters, and the bound form of a query; `None` if each execution must bind the shape.
+type CompiledShape = Result<Option<(StatementForm, Vec<PgType>, Option<BoundQuery>)>, Error>;
 
 impl StatementShapes<'_> {
     /// Returns the entry that is valid in a frame, which it compiles if that is due.
@@ -61,15 +62,15 @@ impl StatementShapes<'_> {
         kind: StatementKind<'_>,
     ) -> Option<(&StatementShape, StatementHit)> {
         let catalog = &frame.snapshot.image.catalog;
-        if frame.snapshot.view.as_ref().is_some_and(|own| !own.catalog.shares_definitions(catalog))
+        if frame.snapshot.view.as_ref().is_some_and(|own| !own.catalog.has_definitions_of(catalog))
         {
             return None;
         }
-        if let Some(found) = self.find_runnable(catalog) {
+        if let Some(found) = self.find_runnable(catalog, CachedStatement::is_compiled) {
             return Some(found);
         }
         self.admit(frame, kind).await;
-        self.find_runnable(catalog)
+        self.find_runnable(catalog, CachedStatement::is_compiled)
     }
 
     /// Notes an execution without the cache, and compiles the first shape that is due.
@@ -175,10 +176,9 @@ impl ShapeCompiler<'_> {
         if let Some(compiled) =
             compiled.filter(|_| may_call && frame.catalog_use() < CatalogUse::Content)
         {
-            (entry.form, entry.parameters) = compiled;
-            entry.definitions.take_if(|_| {
-                matches!(kind, StatementKind::Query(_)) && frame.catalog_use() == CatalogUse::None
-            });
+            (entry.form, entry.parameters, entry.bound) = compiled;
+            entry.uses_catalog =
+                !matches!(kind, StatementKind::Query(_)) || frame.catalog_use() != CatalogUse::None;
         }
         let is_compiled = entry.is_compiled();
         self.shapes.cache.entries.insert(self.shape.key.clone(), Arc::new(entry));
@@ -192,7 +192,7 @@ impl ShapeCompiler<'_> {
         values: &[ScalarValue],
     ) -> CompiledShape {
         let bound = bind_timeless(frame, ast, self.shape.key.parameters.clone()).await?;
-        let Some(mut bound) = bound.filter(|bound| {
+        let Some(bound) = bound.filter(|bound| {
             frame.catalog_use() < CatalogUse::Content
                 && !self.needs_literals(&bound.parameters, bound)
                 && (self.shape.literals.is_none() || !may_use_caggs(frame, bound))
@@ -204,23 +204,31 @@ impl ShapeCompiler<'_> {
         let literals = literals.ok_or_else(|| Error::of("22P02", "a literal is invalid"))?;
         let example = lowering_environment(frame, &[values, &literals].concat());
         let owned = frame.clone();
+        let has_all_values = self.has_all_values;
+        // With its literals, a condition may be leakproof and exclude chunks.
+        let may_keep = literals.is_empty() || !bound.relation.has_barrier();
         let compiling = async move {
             // A query that a continuous aggregate answers is not reusable.
-            use_caggs(&owned, &mut bound, &example.parameters).await?;
-            Ok(ReusableQuery::new(&bound, &example, &owned.ctx))
+            let mut answered = bound.clone();
+            use_caggs(&owned, &mut answered, &example.parameters).await?;
+            let query = ReusableQuery::new(&answered, &example, &owned.ctx);
+            let columns = match &query {
+                _ if !has_all_values => None,
+                Some(query) => Some(Arc::clone(query.columns())),
+                None => Some(QueryPlan::new(answered, example)?.columns()),
+            };
+            Ok((query, columns, Some(bound).filter(|own| may_keep && is_worth_keeping(own))))
         };
-        let Some(query) = on_query_threads(&frame.ctx, Box::pin(compiling)).await? else {
+        let (query, columns, bound) = on_query_threads(&frame.ctx, Box::pin(compiling)).await?;
+        let declared = &self.shapes.whole.key.parameters;
+        if let Some(columns) = columns
+            && describe_query(&frame.for_cache(), self.shapes.ast, declared).await?.columns()
+                != columns
+        {
             return Ok(None);
-        };
-        if self.has_all_values {
-            let declared = &self.shapes.whole.key.parameters;
-            if describe_query(&frame.for_cache(), self.shapes.ast, declared).await?.columns()
-                != *query.columns()
-            {
-                return Ok(None);
-            }
         }
-        Ok(Some((StatementForm::Query(Box::new(query)), parameters)))
+        let form = query.map_or(StatementForm::Planned, |own| StatementForm::Query(Box::new(own)));
+        Ok(Some((form, parameters, bound)))
     }
 
     async fn compile_call(&self, frame: &Frame, ast: &Ast) -> CompiledShape {
@@ -236,14 +244,15 @@ impl ShapeCompiler<'_> {
             &instance,
         )?);
         if inputs.output.is_empty() {
-            return Ok(Some((StatementForm::Call(code, None), inputs.parameters)));
+            return Ok(Some((StatementForm::Call(code, None), inputs.parameters, None)));
         }
         let owned = frame.clone();
         let compiling = async move {
             let program =
                 RowProgram::new(&inputs, &inputs.parameters, owned.text_style(), &owned.ctx);
-            Ok(program
-                .map(|own| (StatementForm::Call(code, Some(Box::new(own))), inputs.parameters)))
+            Ok(program.map(|own| {
+                (StatementForm::Call(code, Some(Box::new(own))), inputs.parameters, None)
+            }))
         };
         on_query_threads(&frame.ctx, Box::pin(compiling)).await
     }
@@ -271,7 +280,7 @@ impl ShapeCompiler<'_> {
         {
             return Ok(None);
         }
-        Ok(Some((StatementForm::Change(Mutex::new(vec![change])), parameters)))
+        Ok(Some((StatementForm::Change(Mutex::new(vec![change])), parameters, None)))
     }
 
     /// Returns the columns that a change has with its literals.

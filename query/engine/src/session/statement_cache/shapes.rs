@@ -24,7 +24,7 @@ use hypertide_sql::{
 };
 use sqlparser::ast::Statement as Ast;
 
-use super::{StatementCache, StatementHit};
+use super::{CachedStatement, StatementCache, StatementHit};
 use crate::{
     Prepared, Session,
     session::{
@@ -35,8 +35,8 @@ use crate::{
     },
 };
 
-/// Greatest length of a cached text with its search path, in bytes.
-const KEY_BYTES_MAX: usize = 8 << 10;
+/// Greatest length of a cached text with its search path, in bytes. An ORM names each column of a wide table twice.
+const KEY_BYTES_MAX: usize = 32 << 10;
 
 /// A text, and all that gives it a meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -227,14 +227,23 @@ impl<'a> StatementShapes<'a> {
         known.get_or_init(compute).as_ref()
     }
 
-    /// Returns the first compiled entry that is valid in a catalog; `None` also if a literal is invalid.
+    /// Returns the first entry that is valid in a catalog and saves binding; `None` also if a literal is invalid.
     pub(crate) fn find(&self, catalog: &Catalog) -> Option<(&StatementShape, StatementHit)> {
+        self.find_by(catalog, CachedStatement::is_compiled)
+            .or_else(|| self.find_by(catalog, CachedStatement::is_bound))
+    }
+
+    fn find_by(
+        &self,
+        catalog: &Catalog,
+        is_wanted: fn(&CachedStatement) -> bool,
+    ) -> Option<(&StatementShape, StatementHit)> {
         let masked = [LiteralReach::Filters, LiteralReach::AllValues].into_iter();
         let mut all =
             std::iter::once(&self.whole).chain(masked.filter_map(|reach| self.without(reach)));
         let (shape, entry) = all.find_map(|shape| {
             let entry = self.cache.entries.get(&shape.key)?;
-            (entry.is_compiled() && entry.is_valid_in(catalog)).then_some((shape, entry))
+            (is_wanted(&entry) && entry.is_valid_in(catalog)).then_some((shape, entry))
         })?;
         Some((
             shape,
@@ -246,9 +255,10 @@ impl<'a> StatementShapes<'a> {
     pub(super) fn find_runnable(
         &self,
         catalog: &Catalog,
+        is_wanted: fn(&CachedStatement) -> bool,
     ) -> Option<(&StatementShape, StatementHit)> {
         let declared = self.whole.key.parameters.iter().flatten();
-        self.find(catalog).filter(|(_, hit)| hit.parameters().iter().eq(declared))
+        self.find_by(catalog, is_wanted).filter(|(_, hit)| hit.parameters().iter().eq(declared))
     }
 
     /// Keeps the description of a statement that has an entry. Later ones find it by the `hints` that the binder has completed.
@@ -258,7 +268,9 @@ impl<'a> StatementShapes<'a> {
         hints: &[Option<PgType>],
         columns: Option<&SchemaRef>,
     ) {
-        let Some((shape, hit)) = self.find_runnable(catalog) else { return };
+        let compiled = self.find_runnable(catalog, CachedStatement::is_compiled);
+        let found = compiled.or_else(|| self.find_runnable(catalog, CachedStatement::is_bound));
+        let Some((shape, hit)) = found else { return };
         hit.entry.columns.get_or_init(|| columns.cloned());
         let of_literals = shape.literals.iter().flat_map(ShapeLiterals::declared_types);
         let parameters = hints.iter().copied().chain(of_literals).collect();

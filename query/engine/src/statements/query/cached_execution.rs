@@ -53,7 +53,7 @@ pub(super) async fn run(
     }
     // In REPEATABLE READ, any query fixes the snapshot.
     if let Some(program) = &query.program
-        && !hit.entry.uses_catalog()
+        && !hit.entry.uses_catalog
         && !session.repeats_reads()
     {
         let execution = session.execution(values_in_use);

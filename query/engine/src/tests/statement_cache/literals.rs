@@ -138,9 +138,8 @@ fn an_entry_outlasts_commits_but_not_definitions() {
     assert!(twins.shares_entry(condition, "'h1'|'h2'|'h3'"));
     twins.change("INSERT INTO m VALUES ('1970-01-02', 'h1', 1)");
     assert!(twins.shares_entry(condition, "'h1'"));
-    // A new chunk changes the table's row in the catalog, so the query is bound once more.
     twins.change("INSERT INTO m VALUES (now(), 'new', 1)");
-    assert!(twins.shares_entry(condition, "'new'|'h2'"));
+    assert!(twins.shares_entry(condition, "'new'"));
     twins.change(
         "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS \
          SELECT time_bucket('1 day', time), host, count(*), max(price) FROM m GROUP BY 1, 2",
@@ -196,8 +195,6 @@ fn literals_that_give_a_statement_its_meaning_stay_in_its_shape() {
 #[test]
 fn words_of_the_clock_share_a_shape_and_are_read_in_each_execution() {
     let mut twins = TwinSessions::start();
-    // A new chunk drops the cached entry, so today's chunk comes first.
-    twins.change("INSERT INTO m VALUES (now(), 'h1', 1)");
     for word in ["yesterday 12:00", "now"] {
         twins.both("DEALLOCATE ALL");
         twins.both(&format!(

@@ -248,6 +248,18 @@ fn programs_give_the_rows_and_errors_of_plans() {
 }
 
 #[test]
+fn a_text_that_names_each_column_of_a_wide_table_gets_a_program() {
+    let list = |item: fn(u32) -> String| Vec::from_iter((0..200).map(item)).join(", ");
+    let columns = list(|n| format!("measured_value_{n} int DEFAULT {n}"));
+    let mut twins = TwinSessions::with_own(&[
+        &format!("CREATE TABLE device (id int PRIMARY KEY, {columns})"),
+        "INSERT INTO device VALUES (1), (2)",
+    ]);
+    let outputs = list(|n| format!("device.measured_value_{n} AS device_measured_value_{n}"));
+    assert!(twins.compare_texts(&format!("SELECT {outputs} FROM device WHERE id = #"), "1|3|2"));
+}
+
+#[test]
 fn compiled_changes_have_the_effects_and_errors_of_plans() {
     let mut twins = TwinSessions::with_ordinary_tables();
     let planned = CHANGES.iter().filter(|(change, literals)| {

@@ -404,6 +404,18 @@ const fn has_precision(interval: PgType) -> bool {
     interval.modifier >= 0 && interval.modifier & INTERVAL_FULL_PRECISION != INTERVAL_FULL_PRECISION
 }
 
+impl Scalar {
+    /// Turns the cast of a constant into a constant, if the binder does so for a literal.
+    pub fn widen_constant(&mut self) {
+        if let ScalarKind::Cast(operand, Cast::Function(_)) = &self.kind
+            && let ScalarKind::Constant(value) = &operand.kind
+            && let Some(value) = widened(value, self.pg_type)
+        {
+            self.kind = ScalarKind::Constant(value);
+        }
+    }
+}
+
 /// Converts a number in the statement to a larger type at once, so that the planner sees a constant.
 fn widened(value: &ScalarValue, target: PgType) -> Option<ScalarValue> {
     let integer = match value {

@@ -61,6 +61,14 @@ pub(super) fn relax_barriers(relation: &mut Relation) {
     }
 }
 
+impl Relation {
+    /// Returns true if a query has a barrier that only leakproof conditions could relax.
+    #[must_use]
+    pub fn has_barrier(&self) -> bool {
+        QueryRegion::of(self, false).barriers > 0
+    }
+}
+
 /// The part of a query down to the next barriers.
 #[derive(Default)]
 struct QueryRegion {

@@ -1,0 +1,80 @@
+//! Plans a query from the bound form in its entry. That serves the queries for which no program is fit, or whose rows are too many.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use hypertide_planner::{
+    query_plan::QueryPlan,
+    query_task::{charge_plans, on_query_threads},
+    reusable_query::restore_literals,
+};
+use hypertide_runtime::Error;
+use hypertide_sql::binder::tree::{BoundQuery, Scalar, ScalarKind};
+use sqlparser::ast::Statement as Ast;
+
+use super::StatementHit;
+use crate::session::{
+    Frame,
+    bound_caggs::use_caggs,
+    frame::CatalogUse,
+    plan_query::{plan_bound, plan_query},
+};
+
+/// Greatest size of the expressions of a kept query, in bytes. Views can make those of a short text large.
+const BOUND_BYTES_MAX: usize = 128 << 10;
+
+/// A query that is about to be planned.
+pub(crate) struct QuerySource<'a> {
+    pub(crate) ast: &'a Ast,
+    pub(crate) values: &'a [ScalarValue],
+    /// An entry with its bound form.
+    pub(crate) hit: Option<StatementHit>,
+}
+
+impl QuerySource<'_> {
+    /// Plans the query, from its syntax tree if the entry does not fit the frame.
+    pub(crate) async fn plan(&self, frame: &Frame) -> Result<Arc<QueryPlan>, Error> {
+        let mut linked = frame.clone();
+        let hit = self.hit.clone().filter(|StatementHit { entry, .. }| {
+            entry.is_valid_at(&frame.snapshot) && entry.functions.link(&mut linked)
+        });
+        if let Some(hit) = hit {
+            charge_plans(&frame.ctx, self.ast)?;
+            match plan_entry(linked, hit, self.values).await {
+                // Only the binder knows the position of an invalid literal.
+                Err(error) if error.state.0.starts_with("22") => {}
+                planned => return planned,
+            }
+        }
+        plan_query(frame, self.ast, self.values).await
+    }
+}
+
+async fn plan_entry(
+    frame: Frame,
+    hit: StatementHit,
+    values: &[ScalarValue],
+) -> Result<Arc<QueryPlan>, Error> {
+    if hit.entry.uses_catalog {
+        frame.note_catalog_use(CatalogUse::Definitions);
+    }
+    let (ctx, values) = (frame.ctx.clone(), hit.values(values).into_owned());
+    let planning = async move {
+        let mut query = hit.entry.bound.clone().expect("the entry was chosen for it");
+        restore_literals(&mut query, &hit.literals);
+        use_caggs(&frame, &mut query, &values).await?;
+        Ok(plan_bound(&frame, query, &values).await?)
+    };
+    on_query_threads(&ctx, Box::pin(planning)).await
+}
+
+pub(super) fn is_worth_keeping(query: &BoundQuery) -> bool {
+    let mut bytes = 0;
+    !query.relation.any(&mut |part| {
+        bytes += size_of::<Scalar>();
+        if let ScalarKind::Constant(value) = &part.kind {
+            bytes += value.size();
+        }
+        bytes > BOUND_BYTES_MAX
+    })
+}
