@@ -49,6 +49,7 @@ LOADS = {
         partial(read_loads.read_panels, computed=True), ["the panel with 16 clients, whose filter computes its series and its start"]),
     "panel-computed-mixed": ApplicationLoad(
         partial(read_loads.read_panels_beside_inserts, computed=True), ["the same with 2 clients, beside the inserts", "these inserts"]),
+    "panel-joined": ApplicationLoad(read_loads.read_joined_panels, ["the panel with 16 clients, a window function and a join"]),
     "last-one": ApplicationLoad(
         read_loads.read_last_row, ["last row of one of {series:,} series, two rows each, just loaded, prepared, 1 client"]),
     "last-computed": ApplicationLoad(partial(read_loads.read_last_row, computed=True), ["the same, named by an expression"]),

@@ -13,6 +13,7 @@ PANEL_MINUTES = 360
 ROWS_PER_MINUTE = 6
 # A value is the sum of its series, its minute and its position in that minute; this is the mean of the positions.
 POSITION_MEAN = (ROWS_PER_MINUTE - 1) / 2
+PANEL_VARIABLES = f"\\set dev random(0, {SERIES - 1})\n\\set s random(10, 59)\n\\set ms random(100, 999)\n"
 LAST_TIME = START + timedelta(minutes=1)
 LAST_ROW = "SELECT * FROM m WHERE dev = {} ORDER BY time DESC LIMIT 1"
 
@@ -35,8 +36,7 @@ def panel_query(server: RunningServer, dev: str, past_hour: str, *, computed: bo
 
 
 def panel_script(server: RunningServer, clients: int, computed: bool) -> PgbenchScript:
-    variables = f"\\set dev random(0, {SERIES - 1})\n\\set s random(10, 59)\n\\set ms random(100, 999)\n"
-    return PgbenchScript(variables + panel_query(server, ":dev", "00:c:s.:ms", computed=computed), clients, "simple")
+    return PgbenchScript(PANEL_VARIABLES + panel_query(server, ":dev", "00:c:s.:ms", computed=computed), clients, "simple")
 
 
 def verify_panels(server: RunningServer, computed: bool) -> None:
@@ -52,6 +52,25 @@ def read_panels(server: RunningServer, size: LoadSize, *, computed: bool = False
     script.warm_up(server)
     result = script.run(server, size.seconds)
     verify_panels(server, computed)
+    return result.rate
+
+
+def read_joined_panels(server: RunningServer, size: LoadSize) -> float:
+    """Reads the change from minute to minute, with the name of the series from an ordinary table."""
+    fill_panel_table(server)
+    server.execute("CREATE TABLE names (dev text PRIMARY KEY, name text)",
+                   f"INSERT INTO names SELECT 'h' || n, 'host ' || n FROM generate_series(0, {SERIES - 1}) n", "ANALYZE")
+
+    def query(dev: str, past_hour: str) -> str:
+        return (f"SELECT name, avg - lag(avg) OVER (ORDER BY minute) FROM ({panel_query(server, dev, past_hour)}) p, names "
+                f"WHERE names.dev = 'h{dev}' ORDER BY minute")
+
+    script = PgbenchScript(PANEL_VARIABLES + query(":dev", "00:c:s.:ms"), 16, "simple")
+    script.warm_up(server)
+    result = script.run(server, size.seconds)
+    for offset, dev in enumerate(range(0, SERIES, 11)):
+        name = f"host {dev}"
+        server.expect(query(str(dev), f"{offset:02}:00.000"), (name, None), *[(name, 1)] * (179 - offset))
     return result.rate
 
 
