@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use hypertide_distributed::OwnRows;
 use hypertide_meta::{
     Image,
-    catalog::{Chunk, ChunkState, Health, Rule, Table},
+    catalog::{Chunk, ChunkState, Health, Hypertable, Rule, Table},
 };
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -61,7 +61,7 @@ impl ReplicaLookups {
         rows: &RecordBatch,
     ) -> Result<Option<Self>, Error> {
         let current = image.catalog.table(table.id);
-        if !may_ask_replicas(frame, table) || current.is_none_or(|now| now.kind != table.kind) {
+        if !may_ask_replicas(frame, table) || current.is_none_or(|now| !has_same_kind(now, table)) {
             return Ok(None);
         }
         let Some(keys) = key_columns(table, rows)? else { return Ok(None) };
@@ -203,5 +203,13 @@ async fn call_replica(
     match tokio::time::timeout_at(deadline.into(), client.find_keys(request)).await {
         Ok(reply) => Ok(reply?.into_inner().rows),
         Err(_) => Err(RpcError::new(Code::DeadlineExceeded, "no response before the deadline")),
+    }
+}
+
+/// Compares two rows of a table without the counter of chunk names, of which a compiled statement has an old value.
+fn has_same_kind(one: &Table, other: &Table) -> bool {
+    match one.hypertable().zip(other.hypertable()) {
+        Some((one, other)) => *one == Hypertable { next_chunk: one.next_chunk, ..other.clone() },
+        None => one.kind == other.kind,
     }
 }

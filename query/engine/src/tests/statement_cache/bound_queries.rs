@@ -110,6 +110,24 @@ fn a_new_chunk_outdates_no_entry() {
 }
 
 #[test]
+fn an_upsert_that_was_compiled_before_its_chunk_needs_no_scan() {
+    let TwinSessions { cluster, cached, .. } = &mut TwinSessions::with_own(&[
+        "CREATE TABLE m (t int PRIMARY KEY)",
+        "SELECT create_distributed_hypertable('m', 't', chunk_time_interval => 100)",
+    ]);
+    let count =
+        "SELECT seq_scan FROM pg_stat_user_tables WHERE schemaname = 'cached' AND relname = 'm'";
+    let scans = [1, 2, 3].map(|time| {
+        let upsert = format!("INSERT INTO m VALUES ({time}) ON CONFLICT DO NOTHING");
+        assert_eq!(cluster.run(cached, &upsert), "INSERT 0 1\n");
+        cluster.run(cached, count)
+    });
+    assert_eq!(scans[0], scans[2]);
+    cluster.run(cached, "SELECT * FROM m");
+    assert_ne!(cluster.run(cached, count), scans[2]);
+}
+
+#[test]
 fn a_query_without_tables_finds_a_new_function_that_fits_better() {
     let mut twins = TwinSessions::with_own(&[]);
     let sql = "SELECT sqrt(4)";
