@@ -43,9 +43,7 @@ const DECISION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Returns the services of a node.
 pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
-    let [round_slots, chunk_slots] =
-        [3, 1].map(|more| Arc::new(Semaphore::new(more + node.store().workers())));
-    let service = Arc::new(Service { node, round_slots, chunk_slots });
+    let service = Arc::new(Service::new(node));
     let server = StorageServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -53,6 +51,16 @@ pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
         .with_method(PREPARE, &service, |service, request| service.prepare(request))
         .with_method(DECIDE, &service, |service, request| service.decide(request));
     Routes::new(server)
+}
+
+impl DataNode {
+    /// Answers a `Prepare` that has come within another request.
+    pub async fn prepare(
+        self: &Arc<Self>,
+        request: messages::PrepareRequest,
+    ) -> Result<messages::PrepareReply, Status> {
+        Ok(Service::new(Arc::clone(self)).prepare(Request::new(request)).await?.into_inner())
+    }
 }
 
 struct Service {
@@ -63,6 +71,12 @@ struct Service {
 }
 
 impl Service {
+    fn new(node: Arc<DataNode>) -> Self {
+        let [round_slots, chunk_slots] =
+            [3, 1].map(|more| Arc::new(Semaphore::new(more + node.store().workers())));
+        Self { node, round_slots, chunk_slots }
+    }
+
     /// Returns the node's membership, if the request is for the same cluster.
     fn member(&self, cluster: &[u8]) -> Result<Membership, RpcError> {
         let member = self.node.membership().ok_or_else(|| {

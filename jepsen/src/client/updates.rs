@@ -80,10 +80,11 @@ impl Client {
                  WHERE key = (SELECT key FROM counter_names WHERE name = md5('{counter}'))"
             );
             let increment = match counter % 9 {
-                0 | 3 | 6 => by_name,
+                0 | 3 => by_name,
                 1 => upsert,
                 4 | 7 => format!("{upsert} WHERE counters.value >= 0"),
-                5 | 8 => sql.replace("SET", "SET key = key,"),
+                5 => sql.replace("SET", "SET key = key,"),
+                6 | 8 => format!("{sql} AND value >= 0"),
                 _ => sql,
             };
             return self.block(&[&increment], held).await;

@@ -5,14 +5,17 @@
 //! rows    key 1 in ('a@example.com'), first 10       sent with each request
 //! ```
 //!
-//! A lookup reads a snapshot as a scan does. It has no effects, so after any error its caller can run a plan instead, which
-//! waits, changes replicas and reports errors.
+//! A lookup reads a snapshot as a scan does. After any error its caller can run a plan instead, which waits, changes replicas
+//! and reports errors.
+
+pub mod reservation;
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
 
 use arrow::{
     array::RecordBatch,
     datatypes::SchemaRef,
+    error::ArrowError,
     ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions},
 };
 use arrow_flight::{FlightData, utils::flight_data_to_arrow_batch};
@@ -32,6 +35,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
+use self::reservation::CarriedReservation;
 use crate::{
     ChunkScanExec, FragmentCodec, ScanSpec, ScannedChunk, StatementContext,
     failover::hedge::{Slow, silent, slow},
@@ -91,6 +95,7 @@ impl LookupShape {
         statement: &StatementContext,
         fragment: &Fragment,
         wanted: WantedRows,
+        reservation: Option<Box<CarriedReservation>>,
     ) -> Result<Option<RecordBatch>, RpcError> {
         let scanned = |ScanChunk { id, time, last, .. }: &ScanChunk| ScannedChunk {
             id: *id,
@@ -102,9 +107,9 @@ impl LookupShape {
         let scan_rows = rmp_serde::to_vec(&rows).map_err(internal)?.into();
         let encoded =
             EncodedFragment { version: crate::PLAN_VERSION, plan: self.plan.clone(), scan_rows };
-        let asking = ask_replicas(statement, fragment, &encoded);
+        let asking = ask_replicas(statement, fragment, &encoded, reservation);
         let reply = tokio::time::timeout_at(statement.deadline.into(), asking).await;
-        let ExecuteReply { header, body, metrics } = reply.map_err(|_| out_of_time())??;
+        let ExecuteReply { header, body, metrics, .. } = reply.map_err(|_| out_of_time())??;
         if header.is_empty() {
             return Ok(None);
         }
@@ -113,9 +118,7 @@ impl LookupShape {
         if let Some(metrics) = &metrics {
             count_reads(&statement.statistics, database, Some(self.table), metrics);
         }
-        let data = FlightData::new().with_data_header(header).with_data_body(body);
-        let rows = flight_data_to_arrow_batch(&data, Arc::clone(&self.schema), &HashMap::new());
-        rows.map(Some).map_err(internal)
+        decode_rows(header, body, &self.schema).map(Some).map_err(internal)
     }
 }
 
@@ -135,7 +138,17 @@ pub fn encode_reply(rows: &RecordBatch) -> Result<ExecuteReply, RpcError> {
         &mut IpcWriteContext::default(),
     );
     let data = FlightData::from(encoded.map_err(internal)?.1);
-    Ok(ExecuteReply { header: data.data_header, body: data.data_body, metrics: None })
+    Ok(ExecuteReply { header: data.data_header, body: data.data_body, ..ExecuteReply::default() })
+}
+
+/// Returns the rows of a [reply](encode_reply).
+pub fn decode_rows(
+    header: Bytes,
+    body: Bytes,
+    schema: &SchemaRef,
+) -> Result<RecordBatch, ArrowError> {
+    let data = FlightData::new().with_data_header(header).with_data_body(body);
+    flight_data_to_arrow_batch(&data, Arc::clone(schema), &HashMap::new())
 }
 
 /// Asks the node of a fragment, and also another replica if that node is slow. The first answer counts.
@@ -143,9 +156,10 @@ async fn ask_replicas(
     statement: &StatementContext,
     fragment: &Fragment,
     encoded: &EncodedFragment,
+    reservation: Option<Box<CarriedReservation>>,
 ) -> Result<ExecuteReply, RpcError> {
     let began = Instant::now();
-    let mut first = pin!(ask(statement, fragment, encoded));
+    let mut first = pin!(ask(statement, fragment, encoded, reservation));
     let slow = tokio::select! {
         biased;
         reply = &mut first => {
@@ -162,7 +176,7 @@ async fn ask_replicas(
     tokio::select! {
         biased;
         reply = first => reply,
-        reply = Box::pin(ask(statement, other, encoded)) => reply,
+        reply = Box::pin(ask(statement, other, encoded, None)) => reply,
         _ = Box::pin(silent(statement, other.node)) => {
             Err(RpcError::new(Code::Unavailable, "the data node does not respond"))
         }
@@ -173,12 +187,22 @@ async fn ask(
     statement: &StatementContext,
     fragment: &Fragment,
     encoded: &EncodedFragment,
+    reservation: Option<Box<CarriedReservation>>,
 ) -> Result<ExecuteReply, RpcError> {
     let node = statement.snapshot.image.catalog.data_node(fragment.node).ok_or_else(|| {
         RpcError::new(Code::NotFound, format_args!("data node {} does not exist", fragment.node))
     })?;
-    let request = request(statement, fragment, encoded.clone())?;
-    Ok(LOOK_UP.call(&statement.channels, &node.rpc, request).await?)
+    let mut request = request(statement, fragment, encoded.clone())?;
+    let writer = reservation.filter(|own| own.node == fragment.node).map(|own| {
+        (request.prepare, request.condition) = (Some(own.prepare), Some(own.condition));
+        own.reply
+    });
+    let reply = LOOK_UP.call(&statement.channels, &node.rpc, request).await?;
+    if let Some((writer, prepared)) = writer.zip(reply.prepared) {
+        // The writer may have given up.
+        writer.send(prepared).ok();
+    }
+    Ok(reply)
 }
 
 fn internal(error: impl std::fmt::Display) -> RpcError {

@@ -55,6 +55,11 @@ impl ScanChunk {
         Self { id: chunk.id, time, bucket, replicas, rows, last }
     }
 
+    /// Chooses the replica on a node, if there is one.
+    pub fn read_at(&self, node: NodeId) -> Option<Fragment> {
+        self.replicas.contains(&node).then(|| Fragment { node, chunks: vec![self.clone()] })
+    }
+
     /// Chooses the replica for the session with this pid. Consecutive sessions take turns.
     pub fn read_by_session(&self, pid: i32, except: &BTreeSet<NodeId>) -> Option<Fragment> {
         let nodes = common_replicas(&[self], except);

@@ -15,7 +15,10 @@ use datafusion::{
 };
 use hypertide_runtime::{Error, worker_pool::WorkerPool};
 use hypertide_sql::{
-    binder::tree::{BoundQuery, Relation, Scalar, ScalarKind, SessionValue, TableScan},
+    binder::{
+        schema::TableDefinition,
+        tree::{BoundQuery, Relation, Scalar, ScalarKind, SessionValue, TableScan},
+    },
     lower::{ExpressionInput, OpenExpression, RowExpressions},
     parser::limits::check_columns,
     pg_types::text_output::TextStyle,
@@ -38,6 +41,8 @@ pub struct ExecutionValues<'a> {
     pub parameters: &'a [ScalarValue],
     /// The function for each [slot](super::catalog_function::slot).
     pub functions: &'a [Arc<ScalarUDF>],
+    /// The table for each [slot](super::table_slot).
+    pub tables: &'a [Arc<TableDefinition>],
     /// Start of the transaction in microseconds since the Unix epoch.
     pub transaction_start: i64,
     /// Start of the statement, likewise.
@@ -53,7 +58,7 @@ impl<'a> ExecutionValues<'a> {
         self.parameters.get(at).ok_or_else(missing)
     }
 
-    fn clock(&self, value: SessionValue, rows: usize, data_type: &DataType) -> ArrayRef {
+    pub(crate) fn clock(&self, value: SessionValue, rows: usize, data_type: &DataType) -> ArrayRef {
         let micros = match value {
             SessionValue::TransactionStart => self.transaction_start,
             SessionValue::StatementStart => self.statement_start,
@@ -250,6 +255,7 @@ impl CompiledQuery {
                 let execution = ExecutionValues {
                     parameters,
                     functions: &[],
+                    tables: &[],
                     transaction_start,
                     statement_start,
                     queries,

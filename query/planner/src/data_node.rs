@@ -172,8 +172,8 @@ impl FragmentRunner {
         ))
     }
 
-    /// Returns the rows of a lookup.
-    async fn look_up(&self, request: &ExecuteRequest) -> Result<ExecuteReply, RpcError> {
+    /// Returns the rows of a lookup, and true if they meet the condition of its reservation.
+    async fn look_up(&self, request: &ExecuteRequest) -> Result<(ExecuteReply, bool), RpcError> {
         let binding = self.binding_for(request);
         let lookup = self.preparer.lookup(&request.plan)?;
         let LookupRows { wanted, chunks } = LookupRows::decode(&request.scan_rows)?;
@@ -183,10 +183,18 @@ impl FragmentRunner {
         let started = Instant::now();
         let rows = lookup.collect(scan, &wanted, &self.context).await;
         let Some(rows) = rows.map_err(|error| rpc_error(&error))? else {
-            return Ok(ExecuteReply::default());
+            return Ok((ExecuteReply::default(), false));
         };
         let metrics = self.measure(&binding, chunks.len() as u64, rows.num_rows() as u64, started);
-        Ok(ExecuteReply { metrics: Some(metrics), ..encode_reply(&rows)? })
+        let is_wanted = request.condition.as_ref().is_some_and(|condition| {
+            let filter = self.preparer.filter(&condition.filter);
+            // The access node tests the row, too, and reports the errors of the condition.
+            filter
+                .and_then(|own| own.accepts(condition, &rows).map_err(|error| rpc_error(&error)))
+                .inspect_err(|error| tracing::debug!(%error, "a lookup reserves nothing"))
+                .unwrap_or(false)
+        });
+        Ok((ExecuteReply { metrics: Some(metrics), ..encode_reply(&rows)? }, is_wanted))
     }
 
     fn binding_for(&self, request: &ExecuteRequest) -> Binding {
@@ -282,7 +290,7 @@ async fn send_rows(
     while let Some(message) = messages.next().await {
         let message = message.map_err(encode_error)?;
         let (header, body) = (message.data_header, message.data_body);
-        output.send(ExecuteReply { header, body, metrics: None }).await;
+        output.send(ExecuteReply { header, body, ..ExecuteReply::default() }).await;
     }
     Ok(rows.load(Ordering::Relaxed))
 }
@@ -360,8 +368,9 @@ impl Fragments for FragmentService {
         &self,
         request: Request<ExecuteRequest>,
     ) -> Result<Response<ExecuteReply>, Status> {
-        let (request, runner) = (request.into_inner(), Arc::clone(&self.runner));
+        let (mut request, runner) = (request.into_inner(), Arc::clone(&self.runner));
         runner.check(&request)?;
+        let prepare = request.prepare.take();
         let limit = Duration::from_millis(request.deadline_ms.into());
         let lookup = async move {
             let reply = tokio::time::timeout(limit, runner.look_up(&request)).await;
@@ -369,7 +378,12 @@ impl Fragments for FragmentService {
         };
         let reply = self.pool.run(lookup).await;
         let reply = reply.map_err(|error| RpcError::new(Code::Unavailable, error))?;
-        Ok(Response::new(reply.inspect_err(|_| metrics::fragment_failed())?))
+        let (mut reply, is_wanted) = reply.inspect_err(|_| metrics::fragment_failed())?;
+        if let Some(prepare) = prepare.filter(|_| is_wanted) {
+            // The writer sends refused parts again, and then learns the reason.
+            reply.prepared = Box::pin(self.runner.node.prepare(prepare)).await.ok();
+        }
+        Ok(Response::new(reply))
     }
 }
 

@@ -21,10 +21,12 @@ pub mod query_plan;
 pub mod query_task;
 pub mod retry_stream;
 pub mod reusable_query;
+pub mod row_condition;
 pub mod row_program;
 pub mod rules;
 pub mod stored_table;
 pub mod table_lookup;
 pub mod table_sampling;
+pub mod table_slot;
 
 pub use data_node::FragmentService;

@@ -54,7 +54,7 @@ impl ReusableQuery {
         let program = RowProgram::new(query, &query.parameters, example.style, ctx);
         // A scan aggregates on the data node. Without a table, operators mostly generate many rows.
         let program = program.filter(|own| {
-            !own.has_operators || own.has_final_calls() || (own.has_lookups && scan.is_none())
+            !own.has_operators || own.has_final_calls() || (own.reads_tables && scan.is_none())
         });
         (program.is_some() || scan.is_some()).then_some(Self { program, scan })
     }

@@ -11,7 +11,8 @@
 //!
 //! - Joins, filters, computed columns, ORDER BY, LIMIT and [recursion] are [steps] of its own. Subqueries and common table expressions
 //!   are [subprograms](subprogram), and most other relations [operators](operator) with a kept plan.
-//! - Its rows come from [lookups](super::table_lookup) in ordinary tables, from VALUES, and from earlier parts of its statement.
+//! - Its rows come from [lookups](super::table_lookup) in ordinary tables, from transition tables and VALUES, and from earlier parts
+//!   of its statement.
 //! - Up to its [final calls](final_calls) it has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
 
 mod compiler;
@@ -63,8 +64,8 @@ pub struct RowProgram {
     final_calls: Option<FinalCalls>,
     /// Columns of the result.
     pub columns: SchemaRef,
-    /// True if it reads a table of the catalog.
-    pub(crate) has_lookups: bool,
+    /// True if it reads an ordinary table or a transition table.
+    pub(crate) reads_tables: bool,
     pub(crate) has_operators: bool,
     runs_to_skip: AtomicU32,
 }
@@ -101,7 +102,7 @@ impl RowProgram {
             body,
             final_calls,
             columns,
-            has_lookups: compiler.has_lookups,
+            reads_tables: compiler.reads_tables,
             has_operators: compiler.has_operators,
             runs_to_skip: AtomicU32::new(0),
         })

@@ -170,11 +170,19 @@ impl TableLookup {
         let is_narrow = wanted.first.is_some()
             || !used.is_empty()
             || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
-        let fragments = self.table.route(&chunks, statement)?;
+        let reservation = statement.attempt.reservation.take_for(self.table.table().id);
+        let fragments = if let (Some(own), [chunk]) = (&reservation, chunks.as_slice())
+            && !statement.suspects.now().contains(&own.node)
+            && let Some(fragment) = chunk.read_at(own.node)
+        {
+            vec![fragment]
+        } else {
+            self.table.route(&chunks, statement)?
+        };
         let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
             return Err(needs_plan("no index of one node has the rows"));
         };
-        let rows = self.shape.fetch(statement, fragment, wanted).await?;
+        let rows = self.shape.fetch(statement, fragment, wanted, reservation).await?;
         let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;
         let database = statement.snapshot.image.catalog.database_id();
         let counts = IndexCounters { scans: 1, rows: rows.num_rows() as u64 };

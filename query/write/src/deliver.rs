@@ -91,7 +91,10 @@ pub(crate) async fn prepare(
     let name = node.map_or_else(|| rid.to_string(), |node| node.name.clone());
     let answer = match node {
         Some(node) => {
-            send(context, &node.rpc, request(context, shipment, deadline), deadline).await
+            // If the request is lost, the data node asks for them.
+            let decisions = context.outbox.take(rid).into_iter().map(Into::into).collect();
+            let request = PrepareRequest { decisions, ..request(context, shipment, deadline) };
+            send(context, &node.rpc, request, deadline).await
         }
         None => {
             Err(RpcError::new(Code::Unavailable, "the data node's current disk is not registered"))
@@ -130,7 +133,12 @@ pub fn contended(what: impl std::fmt::Display) -> Error {
         .with_hint("The transaction might succeed if retried.")
 }
 
-fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> PrepareRequest {
+/// Returns the request for a shipment, without decisions.
+pub(crate) fn request(
+    context: &WriteContext,
+    shipment: Shipment,
+    deadline: Instant,
+) -> PrepareRequest {
     let Shipment { txn, rid, parts, absent_keys, sync } = shipment;
     PrepareRequest {
         cluster: context
@@ -142,8 +150,7 @@ fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> Pre
         parts,
         absent_keys,
         defers_sync: sync == SyncRequest::Deferred,
-        // If the request is lost, the data node asks for them.
-        decisions: context.outbox.take(rid).into_iter().map(Into::into).collect(),
+        decisions: Vec::new(),
         deadline_ms: left(deadline).as_millis().try_into().unwrap_or(u32::MAX),
     }
 }

@@ -21,6 +21,8 @@ pub enum WriteAssumption {
     NoCompetitor,
     /// The row with its key exists, and no other transaction holds it.
     FreeRow,
+    /// The same for a row that must pass a further condition.
+    PassingRow,
     /// It assigns each unique key its old value.
     SameKeys,
 }

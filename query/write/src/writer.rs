@@ -39,7 +39,7 @@ use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
 use postponed::PostponedWrite;
 use reserve::RowConflict;
-pub use reserve::{LostAttempts, OPTIMISTIC_ROWS_MAX, WriteAttempts};
+pub use reserve::{ConditionalRead, LostAttempts, OPTIMISTIC_ROWS_MAX, WriteAttempts};
 use share::{LoggedPart, PartKind, Share};
 pub use statement_state::StatementState;
 use tokio::task::{JoinHandle, JoinSet};
@@ -155,6 +155,8 @@ pub struct Writer {
     syncs: replicate::DeferredSyncs,
     /// True if a query has run since the last INSERT in one round.
     pub has_read: bool,
+    /// Number of rows that their lookup has reserved.
+    rows_taken_by_lookups: u64,
     failed: Option<Error>,
     /// The latest reason why each disk did not store parts.
     refusals: BTreeMap<Rid, Error>,
@@ -219,6 +221,7 @@ impl Writer {
             under_way: JoinSet::new(),
             syncs: Default::default(),
             has_read: false,
+            rows_taken_by_lookups: 0,
             failed: None,
             refusals: BTreeMap::new(),
             full_since: None,

@@ -11,12 +11,15 @@ use std::{
 use hypertide_proto::ids::NodeId;
 use hypertide_runtime::admission::MemoryNeed;
 
+use crate::lookup::reservation::WaitingReservation;
+
 /// State that the fragments of a plan share with the reader of its rows. The default attempt cannot be repeated.
 #[derive(Debug, Default)]
 pub struct PlanAttempt {
     /// Nodes that failed in earlier attempts.
     avoided: BTreeSet<NodeId>,
     pub terms: AttemptTerms,
+    pub reservation: WaitingReservation,
     state: Mutex<AttemptState>,
 }
 
@@ -68,7 +71,7 @@ impl PlanAttempt {
     /// Creates an attempt that avoids these nodes and can be repeated.
     pub fn new(avoided: BTreeSet<NodeId>, terms: AttemptTerms) -> Self {
         let state = AttemptState { is_repeatable: true, ..AttemptState::default() };
-        Self { avoided, terms, state: Mutex::new(state) }
+        Self { avoided, terms, state: Mutex::new(state), ..Self::default() }
     }
 
     /// Returns the nodes that failed in earlier attempts.

@@ -355,7 +355,7 @@ async fn run_planned(
             .map(|()| result)
     };
     let result = running.await;
-    if let Some(hit) = hit.as_ref().filter(|hit| result.is_ok() || hit.entry.functions.is_empty()) {
+    if let Some(hit) = hit.as_ref().filter(|hit| result.is_ok() || !hit.entry.has_slots()) {
         hit.give_back(compiled);
     }
     finish(session, prepared, writer, result?, identified).await
@@ -373,7 +373,7 @@ async fn borrow_or_bind(
     {
         let source = compiled.programs.last().and_then(|part| part.source.as_ref());
         // A plan would take values of sequences before it meets a literal that does not fit its column.
-        if hit.entry.functions.link(frame)
+        if hit.entry.link(frame).await
             && (!is_literal_insert(ast)
                 || frame.start_program(source, &hit.values(values)).await.is_some())
         {

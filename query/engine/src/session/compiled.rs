@@ -62,6 +62,7 @@ impl Session {
         ExecutionValues {
             parameters,
             functions: &[],
+            tables: &[],
             transaction_start: self.transaction_start(),
             statement_start: self.current.began.timestamp_micros(),
             queries: &self.engine.queries,
@@ -75,6 +76,7 @@ impl Frame {
         ExecutionValues {
             parameters,
             functions: &self.functions,
+            tables: &self.tables,
             transaction_start: self.transaction_start,
             statement_start: self.statement.began.timestamp_micros(),
             queries: &self.engine.queries,

@@ -20,7 +20,7 @@ use hypertide_meta::{
 use hypertide_planner::context::QueryContext;
 use hypertide_runtime::{Error, access::Rights};
 use hypertide_sql::{
-    binder::routine::UserRoutine,
+    binder::{routine::UserRoutine, schema::TableDefinition},
     pg_types::{
         datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
     },
@@ -101,6 +101,8 @@ pub(crate) struct Frame {
     pub(crate) slots: Option<Arc<OpenSlots>>,
     /// The functions for the slots of a compiled statement. They hold a copy of the frame without them.
     pub(super) functions: Vec<Arc<ScalarUDF>>,
+    /// The same for its tables.
+    pub(super) tables: Vec<Arc<TableDefinition>>,
     /// Strongest use that binding has made of the catalog so far.
     catalog_use: Arc<Mutex<CatalogUse>>,
     computed: Arc<Mutex<BTreeMap<String, Arc<MemTable>>>>,
@@ -177,6 +179,7 @@ impl Frame {
             is_batch: session.routines.scope.as_ref().is_some_and(|scope| scope.code.is_batch),
             slots: None,
             functions: Vec::new(),
+            tables: Vec::new(),
             catalog_use: Arc::default(),
             computed: Arc::new(Mutex::new(transitions.collect())),
         })
@@ -221,7 +224,7 @@ impl Frame {
     /// Warns the client, once for the statement. No cache keeps its bound query, since a hit would skip the warning.
     pub(crate) fn warn(&self, message: String) {
         self.note_catalog_use(CatalogUse::Content);
-        if !self.slots.as_ref().is_some_and(|slots| slots.is_silent) {
+        if !self.slots.as_ref().is_some_and(|slots| slots.is_for_cache) {
             self.facts.waiter.warn_once(message);
         }
     }

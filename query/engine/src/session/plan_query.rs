@@ -17,6 +17,7 @@ use datafusion::{common::ScalarValue, error::DataFusionError};
 use hypertide_meta::catalog::Table;
 use hypertide_planner::{
     query_plan::QueryPlan, query_task, query_task::Work, stored_table::StoredTable,
+    table_slot::link_tables,
 };
 use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
@@ -312,7 +313,9 @@ pub(crate) async fn plan_bound(
 ) -> Result<Arc<QueryPlan>, Error> {
     let environment = lowering_environment(frame, values);
     let calling = (frame.catalog_use() == CatalogUse::Content).then(|| frame.clone());
+    let tables = frame.tables.clone();
     let work: Work<QueryPlan> = Box::pin(async move {
+        link_tables(&mut query.relation, &tables);
         let values = &environment.parameters;
         let between_rows = calling.as_ref().and_then(|frame| frame.use_between_rows(&query));
         let is_on_demand = between_rows.is_some();

@@ -8,6 +8,7 @@ use std::{
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::compiled_expression::{CompiledExpression, CompiledQuery};
+use hypertide_planner::row_condition::CompiledCondition;
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_write::commit_guard::CommitGuard;
@@ -55,8 +56,16 @@ pub(crate) struct PointProgram {
 pub(crate) struct RowKey {
     /// One for each of its columns.
     pub(crate) values: Vec<CompiledExpression>,
-    /// True if the condition holds for any row with the key.
-    pub(crate) is_whole_condition: bool,
+    pub(crate) further: FurtherCondition,
+}
+
+/// The demands of a condition on the row with its key.
+#[derive(Debug)]
+pub(crate) enum FurtherCondition {
+    None,
+    /// The whole condition, which a data node can test.
+    ForDataNode(CompiledCondition),
+    ForAccessNode,
 }
 
 /// The end of a statement's part in a group.

@@ -3,7 +3,7 @@
 //! Some views ask other nodes, and the binder cannot wait. So all tables that a query may name are looked up before it is
 //! bound; an error, such as a missing right, counts only if the binder really asks for the table.
 
-mod named_tables;
+pub(super) mod named_tables;
 
 use std::{
     collections::{BTreeSet, HashMap},

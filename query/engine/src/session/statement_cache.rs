@@ -2,9 +2,10 @@
 //!
 //! - An entry is used only while the definitions of the catalog, which include roles and rights, are those that it was bound with. In
 //!   REPEATABLE READ, so must be those of the snapshot.
-//! - An entry holds nothing of a session. Its routines and sequences are [slots](function_slots), which each execution fills.
+//! - An entry holds nothing of a session. Its [functions](function_slots) and [computed tables](table_slots) are slots, which each
+//!   execution fills.
 //! - A query that needs a plan gets it from its [bound form](bound_queries).
-//! - Statements that hold a value of the clock, rows of system tables or a warning are bound each time.
+//! - Statements that hold a value of the clock or a warning are bound each time.
 //! - The cache reports no error of binding: the statement is then planned from its own syntax tree.
 
 mod admission;
@@ -13,6 +14,7 @@ pub(crate) mod changes;
 pub(crate) mod function_slots;
 pub(super) mod named;
 pub(crate) mod shapes;
+mod table_slots;
 
 use std::{
     borrow::Cow,
@@ -33,8 +35,10 @@ use self::{
     changes::ChangePool,
     function_slots::FunctionSlots,
     shapes::{StatementKey, StatementShapes},
+    table_slots::SlotTable,
 };
 use super::{
+    Frame,
     compiled::{CompiledInsert, InsertTemplate},
     definition_versions::BoundDefinitions,
     routine_code::RoutineCode,
@@ -60,7 +64,8 @@ pub(crate) struct CachedStatement {
     pub(crate) uses_catalog: bool,
     /// Types of the parameters, followed by those of the literals that became parameters.
     parameters: Vec<PgType>,
-    pub(crate) functions: FunctionSlots,
+    functions: FunctionSlots,
+    tables: Vec<SlotTable>,
     /// The columns of its result, once it was described.
     pub(crate) columns: OnceLock<Option<SchemaRef>>,
     pub(crate) form: StatementForm,
@@ -82,13 +87,14 @@ pub(crate) enum StatementForm {
 }
 
 impl CachedStatement {
-    /// Creates an entry without parameters and functions.
+    /// Creates an entry without parameters and slots.
     pub(super) fn new(engine: &Engine, catalog: &Catalog, form: StatementForm) -> Self {
         Self {
             definitions: engine.share_definitions(catalog),
             uses_catalog: true,
             parameters: Vec::new(),
             functions: FunctionSlots::default(),
+            tables: Vec::new(),
             columns: OnceLock::new(),
             form,
             bound: None,
@@ -103,6 +109,17 @@ impl CachedStatement {
     /// The same for both catalogs of a snapshot.
     pub(crate) fn is_valid_at(&self, snapshot: &Snapshot) -> bool {
         snapshot.view.iter().chain([&snapshot.image]).all(|own| self.is_valid_in(&own.catalog))
+    }
+
+    pub(crate) const fn has_slots(&self) -> bool {
+        !self.functions.is_empty() || !self.tables.is_empty()
+    }
+
+    /// Gives a frame its tables and functions, as binding the statement would. Returns false if it must be bound after all.
+    pub(crate) async fn link(&self, frame: &mut Frame) -> bool {
+        let Some(tables) = frame.find_slot_tables(&self.tables).await else { return false };
+        frame.tables = tables;
+        self.functions.link(frame)
     }
 
     const fn is_compiled(&self) -> bool {

@@ -54,7 +54,7 @@ pub(crate) async fn run(
     Box::pin(run_planned(session, ast, prepared, values, true)).await
 }
 
-/// Plans and starts a query. Only one that `may_repeat` enters the statement cache, or starts again at a later snapshot.
+/// Plans and starts a query. Only one that `may_repeat` starts again at a later snapshot.
 async fn run_planned(
     session: &mut Session,
     ast: &Ast,
@@ -74,8 +74,8 @@ async fn run_planned(
     check(written)?;
     let mut query = written.clone();
     let calls = call::take(&mut query)?;
-    if may_repeat && calls.is_empty() && explain.is_none() {
-        return run_plain(session, ast, prepared, values).await;
+    if calls.is_empty() && explain.is_none() {
+        return run_plain(session, ast, prepared, values, may_repeat).await;
     }
     // A local setting lasts for the rest of the statement.
     let sets_config = !calls.is_empty() && calls.iter().all(TakenCalls::only_sets_config);
@@ -175,10 +175,11 @@ async fn run_plain(
     ast: &Ast,
     prepared: &Prepared,
     values: Vec<ScalarValue>,
+    may_repeat: bool,
 ) -> Result<Reply, Error> {
     let hit = session.admit_statement(prepared, ast, &values).await;
     let query = &QuerySource { ast, values: &values, hit };
-    if session.repeats_reads() {
+    if !may_repeat || session.repeats_reads() {
         let frame = session.frame().await?;
         let plan = query.plan(&frame).await?;
         return Ok(reply(prepared, start_query(session, &frame, &plan).await?));

@@ -134,6 +134,12 @@ fn triggers_upserts_and_repeatable_read_also_send_one_part_for_a_row() {
             "INSERT INTO seen VALUES (#) ON CONFLICT (id) DO UPDATE SET n = 4",
             "40001",
         ),
+        (
+            42,
+            "UPDATE seen SET n = 8 WHERE id = #",
+            "UPDATE seen SET n = 4 WHERE id = # AND n = 0",
+            "40001",
+        ),
         (500, "INSERT INTO device VALUES (#)", "INSERT INTO device VALUES (#)", "40001"),
     ] {
         must(&cluster, &mut session, "BEGIN ISOLATION LEVEL REPEATABLE READ");
@@ -174,6 +180,70 @@ fn calls_and_keys_that_keep_their_values_cost_no_further_part() {
     }
     let sums = must(&cluster, &mut session, "SELECT count(*), sum(version), count(who) FROM t");
     assert_eq!(sums, "count|sum|count\n30|15|5\nSELECT 1\n");
+}
+
+#[test]
+fn a_lookup_reserves_its_row_only_if_that_passes_the_further_condition() {
+    let (cluster, mut session) = start(2);
+    let mut other = cluster.session();
+    for (number, change) in [
+        "UPDATE t# SET n = 7 WHERE id = $1 AND n = $2",
+        "UPDATE t# SET n = 7 WHERE id = $1 AND NOT n <> $2 AND at < now() RETURNING n",
+        "UPDATE t# SET n = 7 WHERE (real >= $2 OR tag LIKE $2::text || '%') AND id = $1",
+        "DELETE FROM t# WHERE id = $1 AND amount - $2 >= 0",
+        "SELECT id FROM t# WHERE id = $1 AND (doc->>'n')::int = ANY (ARRAY[$2]) FOR UPDATE",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let run = |session: &mut Session, sql: &str| {
+            cluster.run(session, &sql.replace('#', &number.to_string()))
+        };
+        for sql in [
+            "CREATE TABLE t# (id int PRIMARY KEY, n int, real float8, amount numeric(8, 2), doc jsonb, tag text, at date)",
+            "INSERT INTO t# SELECT generate_series(1, 3), 0, 0.5, 0.5, '{\"n\": 0}', NULL, '2020-01-01'",
+            &format!("PREPARE p#(int, int) AS {change}"),
+            "BEGIN",
+        ] {
+            assert!(!run(&mut session, sql).contains("ERROR"), "{sql}");
+        }
+        for (id, passes, taken) in [(1, true, 1), (2, true, 2), (3, false, 2)] {
+            let output = run(&mut session, &format!("EXECUTE p#({id}, {})", u8::from(!passes)));
+            assert!(output.ends_with(&format!(" {}\n", u8::from(passes))), "{change}: {output}");
+            assert_eq!(
+                session.block.writer().unwrap().footprint().rows_taken_by_lookups,
+                taken,
+                "{change}"
+            );
+            let locked =
+                run(&mut other, &format!("SELECT FROM t# WHERE id = {id} FOR UPDATE NOWAIT"));
+            assert!(
+                locked.contains(if passes { "55P03" } else { "SELECT 1" }),
+                "{change}: {locked}"
+            );
+        }
+        must(&cluster, &mut session, "COMMIT");
+    }
+    let sums = must(&cluster, &mut other, "SELECT sum(n), (SELECT count(*) FROM t3) FROM t0");
+    assert_eq!(sums, "sum|count\n14|1\nSELECT 1\n");
+}
+
+#[test]
+fn a_row_with_a_further_condition_is_also_held_if_a_plan_reads_it() {
+    let (cluster, mut session) = start(2);
+    for sql in [
+        "INSERT INTO seen VALUES (1, 0)",
+        "SET hypertide.enable_indexes = off",
+        "BEGIN",
+        "UPDATE seen SET n = 1 WHERE id = 1 AND n = 0",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().rows_taken_by_lookups, 0);
+    let lock = || cluster.run(&mut cluster.session(), "SELECT n FROM seen FOR UPDATE NOWAIT");
+    assert!(lock().contains("55P03"));
+    must(&cluster, &mut session, "COMMIT");
+    assert_eq!(lock(), "n\n1\nSELECT 1\n");
 }
 
 #[test]
@@ -267,7 +337,7 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(43) {
+    match below(47) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -305,6 +375,11 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
         40 | 41 => format!(
             "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (id) DO UPDATE SET name = excluded.name WHERE parent.amount > 3"
         ),
+        42 | 43 => format!(
+            "UPDATE seen SET n = n + 1 WHERE id = {id} AND n / {third} <> {other} RETURNING n"
+        ),
+        44 => format!("UPDATE device SET n = {third} WHERE id = {id} AND n <> {other}"),
+        45 => format!("SELECT * FROM parent WHERE id = {id} AND name <> 'n{other}' FOR UPDATE"),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
     }
 }
@@ -375,6 +450,10 @@ fn a_key_that_the_block_has_removed_is_no_parent() {
 
 #[test]
 fn a_block_sends_its_parts_again_to_a_replica_that_has_lost_them() {
+    ["", "AND n = 0"].into_iter().for_each(cut_power_in_blocks);
+}
+
+fn cut_power_in_blocks(further: &str) {
     let cluster = Cluster::start(0);
     let mut node = cluster.start_lazy_node();
     let [mut session, mut other] = [0; 2].map(|_| cluster.session());
@@ -392,7 +471,7 @@ fn a_block_sends_its_parts_again_to_a_replica_that_has_lost_them() {
     ] {
         for sql in [
             "BEGIN",
-            &format!("UPDATE t SET n = n + 1 WHERE id = {id}"),
+            &format!("UPDATE t SET n = n + 1 WHERE id = {id} {further}"),
             &format!("INSERT INTO t VALUES (-{id}, 0)"),
         ] {
             must(&cluster, &mut session, sql);

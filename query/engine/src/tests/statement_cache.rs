@@ -4,6 +4,7 @@ mod bound_queries;
 mod calls;
 mod literals;
 mod row_programs;
+mod table_slots;
 
 use hypertide_runtime::TransactionStatus;
 use hypertide_sql::parser::Statement;
@@ -30,7 +31,7 @@ pub(super) fn offer_query(cluster: &Cluster, session: &mut Session, sql: &str) -
 /// session.
 pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -> bool {
     let hit = offer_query(cluster, session, sql).and_then(|own| session.cached_statement(&own));
-    hit.is_some_and(|hit| hit.entry.functions.is_empty())
+    hit.is_some_and(|hit| !hit.entry.has_slots())
 }
 
 /// A session with the cache and one without, which get the same statements.

@@ -25,6 +25,7 @@ use hypertide_runtime::{generation_cache::GenerationCache, worker_pool::cores};
 use hypertide_storage::ChunkStore;
 
 use super::lookup::DecodedLookup;
+use crate::row_condition::DecodedFilter;
 use crate::rules::{
     JoinSpilling, aggregate_in_one_step, allow_spilling, filter_by_join_keys,
     filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, keep_stored_numerics,
@@ -45,6 +46,7 @@ pub(super) struct FragmentPreparer {
     context: Arc<TaskContext>,
     templates: GenerationCache<Bytes, Arc<DecodedTemplate>>,
     lookups: GenerationCache<Bytes, Arc<DecodedLookup>>,
+    filters: GenerationCache<Bytes, Arc<DecodedFilter>>,
 }
 
 struct DecodedTemplate {
@@ -58,7 +60,12 @@ struct DecodedTemplate {
 
 impl FragmentPreparer {
     pub(super) fn new(context: Arc<TaskContext>) -> Self {
-        Self { context, templates: GenerationCache::default(), lookups: GenerationCache::default() }
+        Self {
+            context,
+            templates: GenerationCache::default(),
+            lookups: GenerationCache::default(),
+            filters: GenerationCache::default(),
+        }
     }
 
     /// Returns the plan of a request. This may read the headers of chunk files.
@@ -82,20 +89,25 @@ impl FragmentPreparer {
 
     /// Returns the lookup with this encoded shape.
     pub(super) fn lookup(&self, bytes: &Bytes) -> Result<Arc<DecodedLookup>, RpcError> {
-        if let Some(lookup) = self.lookups.get(bytes) {
-            return Ok(lookup);
-        }
-        let lookup = Arc::new(DecodedLookup::new(&self.decode(bytes)?).map_err(invalid)?);
-        if bytes.len() <= TEMPLATE_BYTES_MAX {
-            self.lookups.insert(Bytes::copy_from_slice(bytes), Arc::clone(&lookup));
-        }
-        Ok(lookup)
+        decode_once(&self.lookups, bytes, || {
+            DecodedLookup::new(&self.decode(bytes)?).map_err(invalid)
+        })
+    }
+
+    /// Returns the filter of a condition. Its operators never run.
+    pub(super) fn filter(&self, bytes: &Bytes) -> Result<Arc<DecodedFilter>, RpcError> {
+        decode_once(&self.filters, bytes, || {
+            DecodedFilter::new(&self.decode_unchecked(bytes)?).map_err(invalid)
+        })
+    }
+
+    fn decode_unchecked(&self, bytes: &[u8]) -> Result<Plan, RpcError> {
+        physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec)
+            .map_err(invalid)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Plan, RpcError> {
-        let plan =
-            physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec);
-        let plan = plan.map_err(invalid)?;
+        let plan = self.decode_unchecked(bytes)?;
         check_operators(plan.as_ref())?;
         look_up_expressions(plan)
             .and_then(filter_texts_in_scans)
@@ -104,24 +116,35 @@ impl FragmentPreparer {
     }
 
     fn template(&self, bytes: &Bytes) -> Result<Arc<DecodedTemplate>, RpcError> {
-        if let Some(template) = self.templates.get(bytes) {
-            return Ok(template);
-        }
-        let plan = read_used_members(&self.decode(bytes)?).map_err(invalid)?;
-        let scan = only_scan(&plan)
-            .ok_or_else(|| RpcError::new(Code::Invalid, "a template must have exactly one scan"))?;
-        let template = Arc::new(DecodedTemplate {
-            spec: scan.spec().clone(),
-            groups_texts: groups_texts(&plan),
-            prepared: GenerationCache::default(),
-            plan,
-        });
-        if bytes.len() <= TEMPLATE_BYTES_MAX {
-            // A copy, since the request shares its buffer with other messages.
-            self.templates.insert(Bytes::copy_from_slice(bytes), Arc::clone(&template));
-        }
-        Ok(template)
+        decode_once(&self.templates, bytes, || {
+            let plan = read_used_members(&self.decode(bytes)?).map_err(invalid)?;
+            let scan = only_scan(&plan).ok_or_else(|| {
+                RpcError::new(Code::Invalid, "a template must have exactly one scan")
+            })?;
+            Ok(DecodedTemplate {
+                spec: scan.spec().clone(),
+                groups_texts: groups_texts(&plan),
+                prepared: GenerationCache::default(),
+                plan,
+            })
+        })
     }
+}
+
+fn decode_once<T>(
+    cache: &GenerationCache<Bytes, Arc<T>>,
+    bytes: &Bytes,
+    decode: impl FnOnce() -> Result<T, RpcError>,
+) -> Result<Arc<T>, RpcError> {
+    if let Some(known) = cache.get(bytes) {
+        return Ok(known);
+    }
+    let decoded = Arc::new(decode()?);
+    if bytes.len() <= TEMPLATE_BYTES_MAX {
+        // A copy, since the request shares its buffer with other messages.
+        cache.insert(Bytes::copy_from_slice(bytes), Arc::clone(&decoded));
+    }
+    Ok(decoded)
 }
 
 impl DecodedTemplate {

@@ -32,6 +32,7 @@ use crate::{
     rules::gives_order,
     stored_table::StoredTable,
     table_lookup::TableLookup,
+    table_slot::TableSlot,
 };
 
 /// Number of relations and of choices of a next input after which the compiler gives up.
@@ -51,7 +52,7 @@ pub(super) struct ProgramCompiler<'a> {
     attempts_left: u32,
     added_columns: u32,
     open: OpenSubprogram,
-    pub(super) has_lookups: bool,
+    pub(super) reads_tables: bool,
     pub(super) has_operators: bool,
 }
 
@@ -97,7 +98,7 @@ impl<'a> ProgramCompiler<'a> {
             attempts_left: ATTEMPTS_MAX,
             added_columns: 0,
             open: OpenSubprogram::default(),
-            has_lookups: false,
+            reads_tables: false,
             has_operators: false,
         }
     }
@@ -362,7 +363,13 @@ impl<'a> ProgramCompiler<'a> {
                     self.choose_lookup(scan, &table, conditions, earlier, limit)?
                 }
                 None => {
-                    let source = JoinSource::Given(source_as_provider(&scan.table.source).ok()?);
+                    let source = match TableSlot::of_scan(scan) {
+                        Some(slot) => {
+                            self.reads_tables = true;
+                            JoinSource::Slot(slot.number)
+                        }
+                        None => JoinSource::Given(source_as_provider(&scan.table.source).ok()?),
+                    };
                     let positions = scan.columns.iter().map(|(_, at)| *at).collect();
                     JoinChoice::new(source, positions, layout_of(scan), conditions)
                 }
@@ -437,7 +444,7 @@ impl<'a> ProgramCompiler<'a> {
             false => ExpectedRows::RangeOfKeys,
         });
         let size = sizes.min().unwrap_or(ExpectedRows::Unknown);
-        self.has_lookups = true;
+        self.reads_tables = true;
         let positions = scan.columns.iter().map(|(_, at)| read.range(..*at).count()).collect();
         let source = JoinSource::Stored(Box::new(lookup), tests, counts);
         let mut choice = JoinChoice::new(source, positions, columns, &remaining);

@@ -19,6 +19,7 @@ use crate::{
         state_use::StateUse,
     },
     stored_table::StoredTable,
+    table_slot::TableSlot,
 };
 
 /// Greatest size of a constant that a program keeps, in bytes.
@@ -67,13 +68,18 @@ pub(super) fn has_small_constants(open: &OpenExpression) -> bool {
     matches!(open.expr.exists(|part| Ok(is_large(part))), Ok(false))
 }
 
-/// Returns true if a relation and its subqueries scan only ordinary tables and [`RowsTable`]s, and call routines for each row only in
+/// Returns true if a relation and its subqueries scan only ordinary tables and rows in memory, and call routines for each row only in
 /// conditions. A plan may compute other columns for fewer rows.
 fn has_fit_parts(relation: &Relation) -> bool {
     let mut is_fit = match relation {
         Relation::Table(scan) => match StoredTable::of_source(&scan.table.source) {
             Some(table) => table.table().hypertable().is_none(),
-            None => source_as_provider(&scan.table.source).is_ok_and(|own| own.is::<RowsTable>()),
+            None => match TableSlot::of_scan(scan) {
+                Some(slot) => slot.is_in_memory,
+                None => {
+                    source_as_provider(&scan.table.source).is_ok_and(|own| own.is::<RowsTable>())
+                }
+            },
         },
         Relation::Map { add, .. } => !add.iter().any(|(_, value)| {
             value.any(&mut |part| is_routine_call(part) && !is_constant_call(part))

@@ -14,7 +14,7 @@ use arrow::{
         SortColumn, SortOptions, concat, concat_batches, filter, lexsort_to_indices, partition,
         take,
     },
-    datatypes::Int64Type,
+    datatypes::{Int64Type, SchemaRef},
 };
 use datafusion::catalog::TableProvider;
 use futures::future::BoxFuture;
@@ -35,6 +35,7 @@ use crate::{
     compiled_expression::{CompiledExpression, ExecutionValues},
     context::QueryContext,
     table_lookup::{TableLookup, check_count, key_values, needs_plan},
+    table_slot::rows_in_memory,
 };
 
 /// Greatest number of pairs of rows that a join tests, and of the rows of an operator.
@@ -85,6 +86,8 @@ pub(super) enum JoinSource {
     Stored(Box<TableLookup>, Vec<KeyTest>, Option<Box<RowCounts>>),
     /// A [`RowsTable`].
     Given(Arc<dyn TableProvider>),
+    /// The [slot](crate::table_slot) with this number.
+    Slot(usize),
     /// VALUES with this number of rows, by columns.
     Listed(usize, Vec<Vec<CompiledExpression>>),
     Nested(Pipeline),
@@ -252,10 +255,11 @@ impl JoinSource {
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");
-                let rows =
-                    table.rows_in_memory().ok_or_else(|| needs_plan("the rows are in a file"))?;
-                check_count(rows.iter().map(RecordBatch::num_rows).sum())?;
-                concat_batches(&table.columns(), &rows)?.into()
+                ProgramRows::of_batches(&table.columns(), table.rows_in_memory())?
+            }
+            Self::Slot(number) => {
+                let table = run.execution.tables.get(*number).expect("each slot has its table");
+                ProgramRows::of_batches(&table.source.schema(), rows_in_memory(table))?
             }
             Self::Listed(count, cells) => {
                 let mut columns = Vec::with_capacity(cells.len());
@@ -372,6 +376,12 @@ impl ProgramRun<'_> {
 impl ProgramRows {
     /// One row without columns.
     pub(super) const ONE: Self = Self { count: 1, columns: Vec::new() };
+
+    fn of_batches(columns: &SchemaRef, rows: Option<Vec<RecordBatch>>) -> Result<Self, Error> {
+        let rows = rows.ok_or_else(|| needs_plan("the rows are in a file"))?;
+        check_count(rows.iter().map(RecordBatch::num_rows).sum())?;
+        Ok(concat_batches(columns, &rows)?.into())
+    }
 
     pub(super) fn project(&self, positions: &[usize]) -> Self {
         let column =

@@ -15,6 +15,8 @@ pub struct WriterFootprint {
     pub listed_bytes: usize,
     /// Numbers of parts and rows in each chunk.
     pub shares: Vec<(u32, u64)>,
+    /// Number of rows that their lookup has reserved.
+    pub rows_taken_by_lookups: u64,
 }
 
 impl Writer {
@@ -26,6 +28,7 @@ impl Writer {
             kept_bytes: self.kept_bytes,
             listed_bytes: self.lists.bytes,
             shares: self.shares.values().map(|share| (share.count(), share.rows)).collect(),
+            rows_taken_by_lookups: self.rows_taken_by_lookups,
         }
     }
 }

@@ -5,6 +5,7 @@
 //! each replica compares them with what has been committed since their snapshots.
 
 mod attempts;
+mod conditional_row;
 mod lost_attempts;
 mod new_keys;
 mod row_wait;
@@ -17,6 +18,7 @@ use std::{
 
 use arrow::array::RecordBatch;
 pub use attempts::WriteAttempts;
+pub use conditional_row::ConditionalRead;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;

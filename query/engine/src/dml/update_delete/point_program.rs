@@ -10,6 +10,7 @@ use hypertide_meta::catalog::{Catalog, Table};
 use hypertide_planner::{
     catalog_function::slot::is_routine_call,
     compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
+    row_condition::CompiledCondition,
     row_program::fixed_value,
 };
 use hypertide_proto::schema::ColumnType;
@@ -31,7 +32,7 @@ use crate::{
     routines::effects::name_reach::may_name_objects,
     session::{
         Frame,
-        point_changes::{PointPlan, PointProgram, RowKey},
+        point_changes::{FurtherCondition, PointPlan, PointProgram, RowKey},
         write_needs::WriteNeeds,
     },
     triggers::PlannedEvents,
@@ -98,11 +99,13 @@ pub(crate) fn compile_key(frame: &Frame, table: &Table, relation: &Relation) -> 
         let value = fixed_value(conditions, *column)?;
         CompiledExpression::new(value, None, frame.text_style(), &frame.ctx).ok()?
     });
-    Some(RowKey {
-        values: values.collect::<Option<_>>()?,
-        is_whole_condition: conditions.iter().flat_map(Scalar::conjuncts).count()
-            == positions.len(),
-    })
+    let values = values.collect::<Option<_>>()?;
+    let further = match conditions.iter().flat_map(Scalar::conjuncts).count() == positions.len() {
+        true => FurtherCondition::None,
+        false => CompiledCondition::new(conditions, scan, frame.text_style(), &frame.ctx)
+            .map_or(FurtherCondition::ForAccessNode, FurtherCondition::ForDataNode),
+    };
+    Some(RowKey { values, further })
 }
 
 /// Returns the row that a statement changes, in the types of the table; `None` if other values may be equal to these.

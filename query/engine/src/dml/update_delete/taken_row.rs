@@ -1,6 +1,6 @@
 //! Changes and locks of one row by its primary key, which in a block [reserve](Writer::try_take_row) it while they read it.
 //!
-//! - The statement must want its row whenever that exists. Otherwise it would hold a row for a moment, which PostgreSQL does not.
+//! - The statement must not hold a row that it spares. So the replica that reads the row also tests any further condition.
 //! - Only the primary key is reserved. That excludes all others who want the row, since they reserve at least this key. Whoever
 //!   inserts another of its unique keys finds the row and waits for it. A DELETE frees these keys, so it needs a table without them.
 
@@ -16,7 +16,10 @@ use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::ids::ChunkId;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
-use hypertide_write::{row_places::place_columns, writer::Writer};
+use hypertide_write::{
+    row_places::place_columns,
+    writer::{ConditionalRead, Writer},
+};
 
 use super::{
     matched_rows::{Matched, MatchedStream, Reading},
@@ -25,7 +28,10 @@ use super::{
 };
 use crate::{
     dml::{change::TableChange, unique_keys::sets_key},
-    session::{Frame, point_changes::RowKey},
+    session::{
+        Frame,
+        point_changes::{FurtherCondition, RowKey},
+    },
 };
 
 impl Reading<'_> {
@@ -73,8 +79,17 @@ pub(crate) async fn read_and_take<T: Send>(
     };
     let mut read = None;
     let exists = async { matches!(read.insert(reading.await), Ok((1, _))) };
-    let is_taken =
-        writer.try_take_row(&change.table, &tombstone, exists.boxed(), change.deadline).await?;
+    let TableChange { frame, table, values, deadline, .. } = change;
+    let is_taken = if let FurtherCondition::ForDataNode(condition) = &key.further {
+        let read = ConditionalRead {
+            condition: condition.with_values(&frame.execution(values))?,
+            carrier: &frame.ctx.statement().attempt.reservation,
+            passes: exists.boxed(),
+        };
+        Box::pin(writer.try_take_row_if(table, &tombstone, read, *deadline)).await?
+    } else {
+        writer.try_take_row(table, &tombstone, exists.boxed(), *deadline).await?
+    };
     let (_, rows) = read.expect("the writer has awaited the rows")?;
     Ok((rows, is_taken.then_some(tombstone.0.id)))
 }
@@ -87,7 +102,12 @@ async fn predict_tombstone(
     role: TombstoneRole,
 ) -> Result<Option<(Chunk, Tombstone)>, Error> {
     let TableChange { frame, table, values, is_changed_already, .. } = change;
-    if !key.is_whole_condition || *is_changed_already || !may_take_by_key(table, writer, role) {
+    let may_want_row = match key.further {
+        FurtherCondition::None => true,
+        FurtherCondition::ForDataNode(_) => writer.may_assume_passing_row(table),
+        FurtherCondition::ForAccessNode => false,
+    };
+    if !may_want_row || *is_changed_already || !may_take_by_key(table, writer, role) {
         return Ok(None);
     }
     let Some(key) = compute_key(table, key, &frame.execution(values)).await else {

@@ -158,7 +158,10 @@ impl Interpreter<'_> {
                 // The statement cache knows a statement by its text, whose meaning depends on the variables.
                 sql: match matches!(
                     *sql.statement,
-                    Statement::Query(_) | Statement::Change(_) | Statement::Call(_)
+                    Statement::Query(_)
+                        | Statement::Change(_)
+                        | Statement::Call(_)
+                        | Statement::Cursor(_)
                 ) && !shapes.is_empty()
                 {
                     true => {

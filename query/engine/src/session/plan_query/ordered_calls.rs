@@ -13,6 +13,7 @@ use hypertide_planner::{
         subplan::SubplanRunner,
     },
     query_plan::QueryPlan,
+    table_slot::link_tables,
 };
 use hypertide_runtime::{Error, Settings};
 use hypertide_sql::{
@@ -80,7 +81,12 @@ impl Frame {
         SubplanRunner { run: Arc::new(run), parameters: values.into() }
     }
 
-    fn run_subplan(&self, query: BoundQuery, values: &[ScalarValue]) -> Result<ArrayRef, Error> {
+    fn run_subplan(
+        &self,
+        mut query: BoundQuery,
+        values: &[ScalarValue],
+    ) -> Result<ArrayRef, Error> {
+        link_tables(&mut query.relation, &self.tables);
         let style = self.facts.read_settings(Settings::text_style);
         let environment = Environment { style, ..lowering_environment(self, values) };
         let plan = Arc::new(QueryPlan::of_subplan(query, environment)?);

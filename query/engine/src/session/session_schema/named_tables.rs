@@ -40,7 +40,7 @@ pub(super) type Name = (Option<String>, String);
 pub(super) type Found = Result<Option<FoundRelation>, Error>;
 
 /// The meaning of a name in FROM.
-pub(super) enum FoundRelation {
+pub(in crate::session) enum FoundRelation {
     Rows(Arc<TableDefinition>),
     View(Arc<ViewDefinition>),
 }
@@ -89,10 +89,14 @@ pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Opt
 
 /// Finds computed rows, a relation of the system or one of the catalog. Relations of the system always need the right of the
 /// session, also within a view; the binder's `check_read` decides on the others.
-async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
+pub(in crate::session) async fn find_table(
+    frame: &Frame,
+    schema: Option<&str>,
+    name: &str,
+) -> Found {
     let Frame { snapshot, rights, engine, .. } = frame;
     if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
-        return Ok(Some(definition_of("", name, rows)));
+        return Ok(Some(frame.slot_or_table(definition_of("", name, rows))));
     }
     frame.note_catalog_use(CatalogUse::Definitions);
     let Some(schema) = schema.or_else(|| frame.path.schema_of(snapshot.defining(), name)) else {
@@ -142,8 +146,7 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
             }
         }
     };
-    frame.note_catalog_use(CatalogUse::Content);
-    Ok(rows.map(|rows| definition_of(schema, name, rows)))
+    Ok(rows.map(|rows| frame.slot_or_table(definition_of(schema, name, rows))))
 }
 
 /// Finds a chunk or a dump's table of partials by its name, and checks the right to read its hypertable.
@@ -163,13 +166,12 @@ fn find_chunk(frame: &Frame, schema: &str, name: &str) -> Found {
         return Ok(None);
     };
     frame.rights.check(Right::Read, Object::Table(table))?;
-    // The query must be bound again, since the chunk may be dropped while its table stays.
-    frame.note_catalog_use(CatalogUse::Content);
-    Ok(Some(FoundRelation::Rows(ChosenChunks::definition_of_chunk(table, schema, chunk))))
+    // The chunk may be dropped while its table stays.
+    Ok(Some(frame.slot_or_table(ChosenChunks::definition_of_chunk(table, schema, chunk))))
 }
 
 /// Defines a relation of the system, a sequence or computed rows. Their fields tell the types.
-fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> FoundRelation {
+fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Arc<TableDefinition> {
     let fields = rows.schema();
     let columns = fields.fields().iter().map(|field| ColumnDefinition {
         name: field.name().clone(),
@@ -177,13 +179,13 @@ fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Foun
         nullable: field.is_nullable(),
         generation: None,
     });
-    FoundRelation::Rows(Arc::new(TableDefinition {
+    Arc::new(TableDefinition {
         schema: schema.to_owned(),
         name: name.to_owned(),
         columns: columns.collect(),
         primary_key: Vec::new(),
         source: provider_as_source(rows),
-    }))
+    })
 }
 
 /// Collects the names in FROM clauses. Some are those of common table expressions.

@@ -171,8 +171,9 @@ impl ShapeCompiler<'_> {
             StatementForm::Planned,
         );
         entry.functions = frame.take_slots();
+        entry.tables = frame.take_slot_tables();
         // The functions of a constraint run with the rights of another role than its statement.
-        let may_call = entry.functions.is_empty() || self.shape.key.kind != TextKind::Constraint;
+        let may_call = !entry.has_slots() || self.shape.key.kind != TextKind::Constraint;
         if let Some(compiled) =
             compiled.filter(|_| may_call && frame.catalog_use() < CatalogUse::Content)
         {

@@ -34,36 +34,38 @@ pub(crate) struct QuerySource<'a> {
 impl QuerySource<'_> {
     /// Plans the query, from its syntax tree if the entry does not fit the frame.
     pub(crate) async fn plan(&self, frame: &Frame) -> Result<Arc<QueryPlan>, Error> {
-        let mut linked = frame.clone();
-        let hit = self.hit.clone().filter(|StatementHit { entry, .. }| {
-            entry.is_valid_at(&frame.snapshot) && entry.functions.link(&mut linked)
-        });
-        if let Some(hit) = hit {
+        if let Some(hit) = self.hit.clone().filter(|own| own.entry.is_valid_at(&frame.snapshot)) {
             charge_plans(&frame.ctx, self.ast)?;
-            match plan_entry(linked, hit, self.values).await {
+            match plan_entry(frame.clone(), hit, self.values).await {
                 // Only the binder knows the position of an invalid literal.
                 Err(error) if error.state.0.starts_with("22") => {}
-                planned => return planned,
+                Err(error) => return Err(error),
+                Ok(Some(plan)) => return Ok(plan),
+                Ok(None) => {}
             }
         }
         plan_query(frame, self.ast, self.values).await
     }
 }
 
+/// Returns `None` if the slots of the entry cannot be filled.
 async fn plan_entry(
-    frame: Frame,
+    mut frame: Frame,
     hit: StatementHit,
     values: &[ScalarValue],
-) -> Result<Arc<QueryPlan>, Error> {
+) -> Result<Option<Arc<QueryPlan>>, Error> {
     if hit.entry.uses_catalog {
         frame.note_catalog_use(CatalogUse::Definitions);
     }
     let (ctx, values) = (frame.ctx.clone(), hit.values(values).into_owned());
     let planning = async move {
+        if !hit.entry.link(&mut frame).await {
+            return Ok(None);
+        }
         let mut query = hit.entry.bound.clone().expect("the entry was chosen for it");
         restore_literals(&mut query, &hit.literals);
         use_caggs(&frame, &mut query, &values).await?;
-        Ok(plan_bound(&frame, query, &values).await?)
+        Ok(Some(plan_bound(&frame, query, &values).await?))
     };
     on_query_threads(&ctx, Box::pin(planning)).await
 }

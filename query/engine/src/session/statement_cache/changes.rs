@@ -85,7 +85,8 @@ impl StatementShapes<'_> {
         let (own, ast) = (frame.for_cache(), self.tree_of(shape)?);
         let change =
             Box::pin(compile_change(&own, &ast, &shape.key.parameters, compile)).await.ok()??;
-        (own.take_slots() == hit.entry.functions).then_some((change, hit))
+        (own.take_slots() == hit.entry.functions && own.take_slot_tables() == hit.entry.tables)
+            .then_some((change, hit))
     }
 }
 

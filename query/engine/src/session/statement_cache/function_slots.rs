@@ -9,6 +9,7 @@ use datafusion::logical_expr::ScalarUDF;
 use hypertide_planner::catalog_function::{CallEffects, entry::FunctionInContext, slot};
 use hypertide_system_catalog::pg_catalog;
 
+use super::table_slots::SlotTable;
 use crate::session::{
     Frame, frame::CatalogUse, routine_code::RoutineCode, routines::lock, session_functions,
 };
@@ -31,8 +32,9 @@ pub(crate) enum SlotSource {
 #[derive(Debug, Default)]
 pub(crate) struct OpenSlots {
     slots: Mutex<Vec<(SlotSource, Arc<ScalarUDF>)>>,
-    /// True if the statement is bound again after a warning, which the client then gets.
-    pub(in crate::session) is_silent: bool,
+    pub(super) tables: Mutex<Vec<SlotTable>>,
+    /// True if tables get slots, too, and the statement is bound again after a warning, which the client then gets.
+    pub(in crate::session) is_for_cache: bool,
 }
 
 impl FunctionSlots {
@@ -58,7 +60,7 @@ impl FunctionSlots {
     }
 
     /// Gives a frame its functions, as binding the statement would. Returns false if it must be bound after all.
-    pub(crate) fn link(&self, frame: &mut Frame) -> bool {
+    pub(super) fn link(&self, frame: &mut Frame) -> bool {
         if self.is_empty() {
             return true;
         }
@@ -105,10 +107,10 @@ impl Frame {
         frame
     }
 
-    /// Like [`Self::with_slots`], without warnings.
+    /// Like [`Self::with_slots`], with slots for tables and without warnings.
     pub(super) fn for_cache(&self) -> Self {
         let mut frame = self.clone().with_own_catalog_use();
-        frame.slots = Some(Arc::new(OpenSlots { is_silent: true, ..OpenSlots::default() }));
+        frame.slots = Some(Arc::new(OpenSlots { is_for_cache: true, ..OpenSlots::default() }));
         frame
     }
 

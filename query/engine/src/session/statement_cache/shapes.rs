@@ -12,7 +12,7 @@ use std::{
 };
 
 use arrow::datatypes::SchemaRef;
-use datafusion::common::ScalarValue;
+use datafusion::{catalog::TableProvider as _, common::ScalarValue};
 use hypertide_meta::catalog::{Catalog, CatalogScope};
 use hypertide_sql::{
     functions::io::read_constant,
@@ -71,10 +71,13 @@ pub(crate) struct BindingContext {
     style: TextStyle,
     uses_caggs: bool,
     row_security: bool,
+    /// Their names hide those of other tables.
+    transition_tables: Vec<(String, SchemaRef)>,
 }
 
 impl BindingContext {
     pub(crate) fn of(session: &Session) -> Arc<Self> {
+        let transitions = session.routines.scope.iter().flat_map(|own| &own.transition_tables);
         Arc::new(Self {
             roles: roles_of(session).map(str::to_owned),
             scope: session.engine.scope(),
@@ -82,12 +85,23 @@ impl BindingContext {
             style: session.settings.text_style(),
             uses_caggs: session.settings.on(USE_CAGGS),
             row_security: session.settings.on(ROW_SECURITY),
+            transition_tables: transitions
+                .map(|(name, rows)| (name.clone(), rows.schema()))
+                .collect(),
         })
     }
 
     /// Returns true if a session binds an INSERT in this context.
     pub(crate) fn is_of(&self, session: &Session) -> bool {
-        let Self { roles, scope, search_path, style, uses_caggs: _, row_security: _ } = self;
+        let Self {
+            roles,
+            scope,
+            search_path,
+            style,
+            uses_caggs: _,
+            row_security: _,
+            transition_tables: _,
+        } = self;
         *roles == roles_of(session)
             && *scope == session.engine.scope()
             && search_path.as_deref() == session.settings.get("search_path")
@@ -97,7 +111,7 @@ impl BindingContext {
 
 impl Hash for BindingContext {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.roles, &self.scope, &self.search_path).hash(state);
+        (&self.roles, &self.scope, &self.search_path, &self.transition_tables).hash(state);
     }
 }
 
@@ -149,13 +163,12 @@ impl<'a> StatementShapes<'a> {
         ast: &'a Ast,
         parameters: Vec<Option<PgType>>,
     ) -> Option<Self> {
-        let Session { settings, routines, .. } = session;
+        let settings = &session.settings;
         let is_cacheable = sql.len() + settings.get("search_path").map_or(0, str::len)
             <= KEY_BYTES_MAX
             && !is_cut_off(sql)
             && settings.on(PLAN_CACHE)
-            && settings.on(PUSHDOWN)
-            && routines.scope.as_ref().is_none_or(|scope| scope.transition_tables.is_empty());
+            && settings.on(PUSHDOWN);
         is_cacheable.then(|| {
             let is_fixed =
                 session.current.variables.as_ref().is_some_and(|own| !own.shapes.is_empty());
@@ -180,6 +193,7 @@ impl<'a> StatementShapes<'a> {
             style: frame.text_style(),
             uses_caggs: false,
             row_security: frame.facts.settings.on(ROW_SECURITY),
+            transition_tables: Vec::new(),
         };
         let key = StatementKey {
             text: sql.to_owned(),

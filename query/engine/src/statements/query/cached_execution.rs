@@ -48,7 +48,7 @@ pub(super) async fn run(
     let Some(hit) = session.cached_statement(prepared) else { return Ok(None) };
     let Some(query) = hit.entry.query() else { return Ok(None) };
     let values_in_use = &*hit.values(values);
-    if !hit.entry.functions.is_empty() {
+    if hit.entry.has_slots() {
         return Box::pin(run_calling(session, &hit.entry, values_in_use)).await;
     }
     // In REPEATABLE READ, any query fixes the snapshot.
@@ -72,7 +72,7 @@ pub(super) async fn run(
     }))
 }
 
-/// Runs a query that calls functions of its session. If it is a transaction of its own and loses a conflict at its commit, it runs again.
+/// Runs a query with functions or tables of its session. If it is a transaction of its own and loses a conflict at its commit, it runs again.
 async fn run_calling(
     session: &mut Session,
     entry: &CachedStatement,
@@ -85,7 +85,7 @@ async fn run_calling(
     let mut attempts = 0;
     let rows = loop {
         let mut frame = session.frame().await?;
-        if !entry.is_valid_at(&frame.snapshot) || !entry.functions.link(&mut frame) {
+        if !entry.is_valid_at(&frame.snapshot) || !entry.link(&mut frame).await {
             return Ok(None);
         }
         let _abandon_calls = frame.link.abandoned.drop_guard_ref();

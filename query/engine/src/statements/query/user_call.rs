@@ -92,9 +92,10 @@ async fn evaluate_compiled(
 ) -> Result<Option<ProcedureCall>, Error> {
     let Some(shapes) = StatementShapes::of(session, prepared, call) else { return Ok(None) };
     let found = shapes.find_or_admit(frame, StatementKind::Call).await;
-    let Some((_, hit)) = found.filter(|(_, hit)| hit.entry.functions.link(frame)) else {
+    let Some((_, hit)) = found else { return Ok(None) };
+    if !hit.entry.link(frame).await {
         return Ok(None);
-    };
+    }
     let StatementForm::Call(code, inputs) = &hit.entry.form else {
         unreachable!("its text is a call")
     };

@@ -34,7 +34,7 @@ const QUERIES: [(&str, &str); 9] = [
 ];
 
 impl TwinSessions {
-    fn find_entry(&self, sql: &str) -> Option<Arc<CachedStatement>> {
+    pub(super) fn find_entry(&self, sql: &str) -> Option<Arc<CachedStatement>> {
         let prepared = self.cached.parse_whole(sql).unwrap();
         let Statement::Query(ast) = &*prepared.statement else { panic!("{sql}") };
         let shapes = StatementShapes::of(&self.cached, &prepared, ast)?;

@@ -43,7 +43,10 @@ impl Writer {
         self.syncs.is_deferring
     }
 
-    pub(super) fn choose_sync<'a>(&self, parts: impl Iterator<Item = &'a Part>) -> SyncRequest {
+    pub(in crate::writer) fn choose_sync<'a>(
+        &self,
+        parts: impl Iterator<Item = &'a Part>,
+    ) -> SyncRequest {
         let bytes: usize = parts.map(|part| part.decoded_bytes as usize).sum();
         match self.syncs.is_deferring && bytes <= DEFERRED_BYTES_MAX {
             true => SyncRequest::Deferred,

@@ -49,11 +49,15 @@ impl Writer {
             self.note_won(slice::from_ref(tombstone));
             return Ok(true);
         }
-        self.context.backoff.note_refusal(table.id, WriteAssumption::FreeRow);
+        self.note_missed_row(table, WriteAssumption::FreeRow);
+        Ok(false)
+    }
+
+    pub(super) fn note_missed_row(&self, table: &Table, assumption: WriteAssumption) {
+        self.context.backoff.note_refusal(table.id, assumption);
         if self.conflict.is_some() {
             self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
         }
-        Ok(false)
     }
 
     /// Adds the new version of a row that was [taken](Self::try_take_row) from a chunk.
