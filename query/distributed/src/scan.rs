@@ -31,7 +31,8 @@ pub use key_filter::{JoinKeysExec, KeyFilter, KeyMatch};
 pub use scan_index::{ExpressionLookup, ScanIndex};
 pub use scan_reader::{Binding, ScanTotals};
 pub use scan_spec::{
-    CHUNK_COLUMN, PageStart, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field,
+    CHUNK_COLUMN, NullOrder, PageStart, ScanOrder, ScanSpec, ScannedChunk, fixes_value,
+    scanned_field,
 };
 pub use series_ranges::NearestRows;
 pub use text_condition::TextCondition;

@@ -49,6 +49,7 @@ use datafusion::{
 pub(crate) use group_by_dictionary::group_by_ids;
 pub(crate) use group_by_runs::{group_by_runs, inline_numeric_keys};
 use hypertide_sql::interrupt::check_interrupt;
+pub use join_keys::connect_indexed_scans;
 pub(crate) use join_keys::filter_by_join_keys;
 pub use join_parts::JoinParts;
 pub(crate) use json_members::read_used_members;

@@ -214,18 +214,25 @@ pub(crate) fn as_key(mut expr: Expr, table: &StoredTable) -> Option<Expr> {
     {
         expr = Expr::clone(&cast.expr);
     }
-    let has_values = matches!(
-        data_type,
-        Int16
-            | Int32
-            | Int64
-            | Utf8
-            | Binary
-            | Boolean
-            | Date32
-            | Decimal128(..)
-            | Timestamp(TimeUnit::Microsecond, _)
-    );
+    // Tests compare floats as their keys do.
+    if let Expr::ScalarFunction(call) = &expr
+        && let ("pg.float_key", [value, ..]) = (call.name(), call.args.as_slice())
+    {
+        expr = value.clone();
+    }
+    let has_values = data_type.is_floating()
+        || matches!(
+            data_type,
+            Int16
+                | Int32
+                | Int64
+                | Utf8
+                | Binary
+                | Boolean
+                | Date32
+                | Decimal128(..)
+                | Timestamp(TimeUnit::Microsecond, _)
+        );
     (has_values && expr.any_column_refs() && is_for_all_statements(&expr)).then_some(expr)
 }
 

@@ -62,6 +62,7 @@ enum SearchedValues<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueKind {
     Number,
+    Float,
     Text,
     Bytes,
 }

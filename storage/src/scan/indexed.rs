@@ -42,12 +42,8 @@ impl IndexLookup {
     /// Returns true if an index can find the rows that pass a test.
     #[must_use]
     pub fn supports(test: &Test) -> bool {
-        let is_listed =
-            |value| matches!(value, &Value::Int(_) | &Value::Text(_) | &Value::Bytes(_));
-        match test {
-            Test::In(values) => values.iter().all(is_listed),
-            range => matches!(exact::values_of(range), [Value::Int(_) | Value::Text(_)]),
-        }
+        !matches!(test, Test::IsNull | Test::IsNotNull)
+            && !exact::values_of(test).iter().any(|value| matches!(value, Value::Bool(_)))
     }
 
     /// Returns true if one of the tests lists values.
@@ -57,8 +53,10 @@ impl IndexLookup {
     }
 
     fn needed_key(&self) -> Cow<'_, IndexKey> {
-        let has_text =
-            self.tests.iter().any(|test| matches!(exact::values_of(test), [Value::Text(_)]));
+        let has_text = self
+            .tests
+            .iter()
+            .any(|test| matches!(exact::values_of(test), [Value::Text(_) | Value::Bytes(_)]));
         if has_text && !self.has_list() {
             Cow::Owned(self.key.sorting_texts())
         } else {

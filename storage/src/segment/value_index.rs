@@ -4,16 +4,16 @@
 //! entry, 64 bits    | rank of the value, 44 bits | row, 20 bits |        sorted
 //! ```
 //!
-//! The rank of a number is its distance from the least one, shortened to fit. Texts and byte strings are ranked by their hash. For
-//! ranges, another index ranks each text by the number of *splitters* up to it, which are a sorted sample of the texts.
+//! The rank of a number is its distance from the least one, shortened to fit; a float counts as the number of its bits. Texts and byte
+//! strings are ranked by their hash. For ranges, another index ranks each by the number of *splitters* up to it, which are a sorted sample.
 //! Different values can have one rank: a search finds all rows that pass, and rarely others.
 
 use std::ops::RangeInclusive;
 
 use arrow::{
-    array::{Array, AsArray as _, StringArray},
+    array::{Array, AsArray as _, BinaryArray},
     compute::cast,
-    datatypes::{DataType, Decimal128Type, Int64Type},
+    datatypes::{DataType, Decimal128Type, Float64Type, Int64Type},
 };
 use hypertide_proto::predicate::{Test, Value};
 use xxhash_rust::xxh3::xxh3_64;
@@ -41,15 +41,15 @@ pub(crate) struct ValueIndex {
     splitters: Option<Splitters>,
 }
 
-/// Distinct texts in ascending order.
+/// Distinct texts or byte strings in ascending order.
 #[derive(Debug)]
-struct Splitters(StringArray);
+struct Splitters(BinaryArray);
 
 /// Collects the values of a segment, block after block.
 #[derive(Debug, Default)]
 pub(crate) struct ValueIndexBuilder {
     /// The texts, if they are to be sorted.
-    texts: Option<Vec<StringArray>>,
+    texts: Option<Vec<BinaryArray>>,
     kind: Option<ValueKind>,
     numbers: Vec<i128>,
     rows: Vec<u32>,
@@ -78,11 +78,12 @@ impl ValueIndex {
         let number = self.span.start().checked_add_unsigned(rank.checked_mul(1 << self.shift)?)?;
         let value = match (self.kind, &self.splitters) {
             (ValueKind::Number, _) => Value::Int(number),
-            (_, Some(Splitters(all))) => {
+            (ValueKind::Float, _) => Value::Float(float_of(number)?),
+            (ValueKind::Text, Some(Splitters(all))) => {
                 let at = usize::try_from(number - 1).ok().filter(|at| *at < all.len())?;
-                Value::Text(all.value(at).to_owned())
+                Value::Text(str::from_utf8(all.value(at)).ok()?.to_owned())
             }
-            (ValueKind::Text | ValueKind::Bytes, None) => return None,
+            (ValueKind::Text, None) | (ValueKind::Bytes, _) => return None,
         };
         Some(if descending { Test::GtEq(value) } else { Test::Lt(value) })
     }
@@ -113,16 +114,13 @@ impl ValueIndex {
 
     fn range_of(&self, tests: &[Test]) -> Option<RangeInclusive<i128>> {
         let bounds = tests.iter().filter_map(|test| match (self.kind, &self.splitters, test) {
-            (_, Some(all), Test::Lt(Value::Text(text)) | Test::LtEq(Value::Text(text))) => {
-                Some((i128::MIN, all.rank(text)))
-            }
-            (_, Some(all), Test::Gt(Value::Text(text)) | Test::GtEq(Value::Text(text))) => {
-                Some((all.rank(text), i128::MAX))
-            }
             (ValueKind::Number, ..) => match exact::values_of(test) {
                 [Value::Int(bound)] => exact::bounds(test, &[*bound]),
                 _ => None,
             },
+            (ValueKind::Text | ValueKind::Bytes, None, _) => None,
+            (.., Test::Lt(value) | Test::LtEq(value)) => Some((i128::MIN, self.number_of(value)?)),
+            (.., Test::Gt(value) | Test::GtEq(value)) => Some((self.number_of(value)?, i128::MAX)),
             _ => None,
         });
         let (min, max) = bounds.reduce(|all, one| (all.0.max(one.0), all.1.min(one.1)))?;
@@ -130,12 +128,13 @@ impl ValueIndex {
     }
 
     fn number_of(&self, value: &Value) -> Option<i128> {
+        let of_bytes =
+            |bytes| self.splitters.as_ref().map_or_else(|| hash(bytes), |all| all.rank(bytes));
         match (self.kind, value) {
             (ValueKind::Number, Value::Int(number)) => Some(*number),
-            (ValueKind::Text, Value::Text(text)) => Some(
-                self.splitters.as_ref().map_or_else(|| hash(text.as_bytes()), |all| all.rank(text)),
-            ),
-            (ValueKind::Bytes, Value::Bytes(bytes)) => Some(hash(bytes)),
+            (ValueKind::Float, Value::Float(float)) => Some(number_of_float(*float)),
+            (ValueKind::Text, Value::Text(text)) => Some(of_bytes(text.as_bytes())),
+            (ValueKind::Bytes, Value::Bytes(bytes)) => Some(of_bytes(bytes)),
             _ => None,
         }
     }
@@ -157,20 +156,18 @@ impl ValueIndex {
 }
 
 impl Splitters {
-    fn of(texts: &[StringArray]) -> Self {
+    fn of(texts: &[BinaryArray]) -> Self {
         let sample = texts.iter().flatten().flatten().step_by(SPLITTER_ROWS);
-        let mut sample: Vec<&str> = sample
-            .map(|text| text.split_at(text.floor_char_boundary(SPLITTER_BYTES_MAX)).0)
-            .collect();
+        let mut sample: Vec<&[u8]> = sample.map(shorten_splitter).collect();
         sample.sort_unstable();
         sample.dedup();
-        let mut all = StringArray::from(sample);
+        let mut all = BinaryArray::from(sample);
         all.shrink_to_fit();
         Self(all)
     }
 
     /// Counts the splitters up to a text.
-    fn rank(&self, text: &str) -> i128 {
+    fn rank(&self, text: &[u8]) -> i128 {
         let (mut low, mut high) = (0, self.0.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -191,7 +188,9 @@ impl ValueIndexBuilder {
 
     /// Adds the values of the next rows. Returns `None` if they have a type that cannot be indexed.
     pub(crate) fn add(&mut self, values: &dyn Array) -> Option<()> {
-        use DataType::{Binary, Date32, Decimal128, Int16, Int32, Int64, Timestamp, Utf8};
+        use DataType::{
+            Binary, Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Timestamp, Utf8,
+        };
         let kind = match values.data_type() {
             Int16 | Int32 | Int64 | Date32 | Timestamp(..) => {
                 let numbers = cast(values, &Int64).ok()?;
@@ -202,18 +201,18 @@ impl ValueIndexBuilder {
                 self.extend(values.as_primitive::<Decimal128Type>().iter(), i128::from);
                 ValueKind::Number
             }
-            Utf8 => {
-                match &mut self.texts {
-                    Some(texts) => texts.push(values.as_string().clone()),
-                    None => {
-                        self.extend(values.as_string::<i32>().iter(), |text| hash(text.as_bytes()))
-                    }
-                }
-                ValueKind::Text
+            Float32 | Float64 => {
+                let floats = cast(values, &Float64).ok()?;
+                self.extend(floats.as_primitive::<Float64Type>().iter(), number_of_float);
+                ValueKind::Float
             }
-            Binary => {
-                self.extend(values.as_binary::<i32>().iter(), hash);
-                ValueKind::Bytes
+            own @ (Utf8 | Binary) => {
+                let bytes = cast(values, &Binary).ok()?;
+                match &mut self.texts {
+                    Some(texts) => texts.push(bytes.as_binary().clone()),
+                    None => self.extend(bytes.as_binary::<i32>().iter(), hash),
+                }
+                if *own == Utf8 { ValueKind::Text } else { ValueKind::Bytes }
             }
             _ => return None,
         };
@@ -250,13 +249,31 @@ impl ValueIndexBuilder {
     }
 }
 
+/// Cuts a text between two characters, and other bytes anywhere.
+fn shorten_splitter(bytes: &[u8]) -> &[u8] {
+    let end = str::from_utf8(bytes)
+        .map_or(SPLITTER_BYTES_MAX, |text| text.floor_char_boundary(SPLITTER_BYTES_MAX));
+    bytes.get(..end).unwrap_or(bytes)
+}
+
+/// Returns a number that is ordered as [`Value::compare`] orders floats.
+fn number_of_float(float: f64) -> i128 {
+    let size = i128::from(if float.is_nan() { f64::NAN } else { float }.abs().to_bits());
+    if float < 0.0 { -size } else { size }
+}
+
+fn float_of(number: i128) -> Option<f64> {
+    let size = f64::from_bits(number.unsigned_abs().try_into().ok()?);
+    Some(if number < 0 { -size } else { size })
+}
+
 fn hash(bytes: &[u8]) -> i128 {
     xxh3_64(bytes).into()
 }
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::Decimal128Array;
+    use arrow::array::{Decimal128Array, Float64Array, StringArray};
     use proptest::prelude::*;
 
     use super::*;
@@ -293,6 +310,22 @@ mod tests {
                 let is_found = found.contains(&(row as u32));
                 prop_assert!(is_found || !passes, "row {row} is missing");
                 prop_assert!(is_found == passes || index.shift > 0 || tests.len() > 1);
+            }
+        }
+
+        #[test]
+        fn a_search_of_floats_finds_both_zeros_and_every_nan(
+            floats in prop::collection::vec(prop::option::of(prop::num::f64::ANY), 1..40),
+            bound in prop::num::f64::ANY,
+        ) {
+            let values = Float64Array::from(floats);
+            let mut builder = ValueIndexBuilder::default();
+            builder.add(&values).unwrap();
+            let index = builder.finish().unwrap();
+            let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
+            for test in tests.map(|test| test(Value::Float(bound))) {
+                let found = index.find(std::slice::from_ref(&test), usize::MAX).unwrap();
+                prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
             }
         }
 

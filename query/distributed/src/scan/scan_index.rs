@@ -24,7 +24,7 @@ use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
 use hypertide_proto::{
     predicate::{Predicate, Term, Test},
-    schema::{Column, RowExpression},
+    schema::{Column, ColumnType, RowExpression},
     wire::storage::IndexSize,
 };
 use hypertide_sql::{
@@ -91,13 +91,13 @@ impl ScanIndex {
 
     /// Returns true if a data node has built this for an element of the index on a table. Several indexes may share it.
     pub fn is_served_by(&self, table: &Table, built: &IndexSize) -> bool {
-        let has_key_kernel = |stored: &str| {
-            table
-                .columns
-                .column_stored_as(stored)
-                .is_some_and(|own| key_kernel(PgType::of_column(own.column_type)).is_some())
+        let has_computed_key = |stored: &str| {
+            table.columns.column_stored_as(stored).is_some_and(|own| {
+                key_kernel(PgType::of_column(own.column_type)).is_some()
+                    || own.column_type == ColumnType::Real
+            })
         };
-        let is_column = matches!(built.columns.as_slice(), [only] if self.columns.contains(only) && (!built.is_computed || has_key_kernel(only)));
+        let is_column = matches!(built.columns.as_slice(), [only] if self.columns.contains(only) && (!built.is_computed || has_computed_key(only)));
         is_column
             || (built.is_computed
                 && self.expressions.contains(&built.columns.iter().cloned().collect()))

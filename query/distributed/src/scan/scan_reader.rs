@@ -31,7 +31,7 @@ use super::{
     bind::Above,
     dictionary_groups::Numbered,
     range_selector::RangeSelector,
-    scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
+    scan_spec::{NullOrder, ScanOrder, ScanSpec, ScannedChunk},
     scan_stream::StepwiseScan,
     text_condition::row_test,
 };
@@ -155,6 +155,8 @@ pub(super) struct Reader {
     rows: Count,
     /// Scan of the current chunk.
     scan: Option<(Scan, ScannedChunk)>,
+    /// While that scan reads the NULLs that come first, the one of the other rows.
+    after_nulls: Option<Scan>,
     has_ended: bool,
     selectors: Vec<RangeSelector>,
     /// Numbers of the texts in the latest dictionaries.
@@ -182,6 +184,7 @@ impl Reader {
             schema,
             rows,
             scan,
+            after_nulls: None,
             has_ended: false,
             selectors,
             numbered,
@@ -195,7 +198,8 @@ impl Reader {
         let Some((mut scan, chunk)) = self.scan.take().filter(|_| wanted > 0) else {
             return Ok(None);
         };
-        if self.is_narrowed() || self.bound.above.buckets.is_some() {
+        if (self.is_narrowed() && self.after_nulls.is_none()) || self.bound.above.buckets.is_some()
+        {
             scan.narrow(self.useful()?);
         } else if self.selectors.iter().any(|own| own.ranges.nearest.is_some()) {
             let Some(terms) = self.range_terms(&chunk) else { return Ok(None) };
@@ -204,7 +208,10 @@ impl Reader {
         let before = scan.stats();
         let batch = scan.next();
         self.bound.binding.totals.add(before, scan.stats());
-        let Some(batch) = batch else { return Ok(None) };
+        let Some(batch) = batch else {
+            self.scan = self.after_nulls.take().map(|rest| (rest, chunk));
+            return Ok(None);
+        };
         self.scan = Some((scan, chunk));
         let batch = batch.map_err(store_error)?;
         let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
@@ -321,9 +328,7 @@ impl Reader {
         });
         for count in counts.take_while(|count| (1..=GUESSED_ROWS_MAX).contains(count)) {
             let Some(test) = scan.bound_first(column, *descending, count) else { break };
-            let mut spec = self.spec.clone();
-            spec.predicate.terms.push(Term { column: column.clone(), test });
-            spec.tested.extend(self.spec.columns.iter().find(|own| own.name == *column).cloned());
+            let spec = self.spec.with_test(column, test);
             let mut probe = self.filtered_scan(&spec, chunk)?.limit(*wanted as u64);
             let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
             if found.map_err(store_error)? == *wanted {
@@ -341,6 +346,9 @@ impl Reader {
         let mut scan = self.filtered_scan(&self.spec, &chunk)?;
         if let Some(bounded) = self.bound_by_index(&mut scan, &chunk)? {
             scan = self.filtered_scan(&bounded, &chunk)?;
+        } else if let Some(order) = self.order_with_first_nulls() {
+            scan =
+                self.filtered_scan(&self.spec.with_test(&order.column, Test::IsNotNull), &chunk)?;
         }
         if let Some(ranges) = chunk.since.take() {
             let Some(time) = &self.spec.time else {
@@ -369,7 +377,22 @@ impl Reader {
             answers.add(self.partition, scan.answer(asked));
         }
         binding.totals.add(ScanStats::default(), scan.stats());
+        if let Some(order) = self.order_with_first_nulls() {
+            let mut nulls =
+                self.filtered_scan(&self.spec.with_test(&order.column, Test::IsNull), &chunk)?;
+            if let (Some(rows), NullOrder::First) = (order.rows, order.nulls) {
+                nulls = nulls.limit(rows as u64);
+            }
+            self.after_nulls = Some(std::mem::replace(&mut scan, nulls));
+        }
         Ok((scan, chunk))
+    }
+
+    /// Returns the order if it begins with NULLs that the conditions allow. Indexes and thresholds know only the other rows.
+    fn order_with_first_nulls(&self) -> Option<&ScanOrder> {
+        let order = self.spec.order.as_ref().filter(|own| own.nulls != NullOrder::Last)?;
+        let mut terms = self.spec.predicate.terms.iter().filter(|own| own.column == order.column);
+        terms.all(|own| own.test == Test::IsNull).then_some(order)
     }
 
     /// Converts a batch from the form of the chunk store to the output schema.

@@ -47,7 +47,8 @@ pub struct ScannedChunk {
 /// Sort column of a scan whose first rows in this order are needed first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScanOrder {
-    /// Name of a column of integers, decimals, timestamps or dates; in an ordinary table or for a page also of texts.
+    /// Name of a column of integers, decimals, timestamps or dates; for a page also of texts, and in an ordinary table
+    /// of texts or floats.
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,
@@ -55,6 +56,29 @@ pub struct ScanOrder {
     pub rows: Option<usize>,
     /// For a page whose second sort column is the time.
     pub page: Option<PageStart>,
+    pub nulls: NullOrder,
+}
+
+/// The place of NULLs in a [`ScanOrder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NullOrder {
+    /// They come last, or there are none.
+    Last,
+    /// They come first, and any of them will do.
+    First,
+    /// They come first, and all are needed, as for a further sort column.
+    FirstWithTies,
+}
+
+impl NullOrder {
+    /// Returns the place of NULLs that may come first.
+    pub const fn new(come_first: bool, needs_ties: bool) -> Self {
+        match (come_first, needs_ties) {
+            (false, _) => Self::Last,
+            (true, false) => Self::First,
+            (true, true) => Self::FirstWithTies,
+        }
+    }
 }
 
 /// The place after which a page by series and time begins.
@@ -378,6 +402,14 @@ impl ScanSpec {
     pub(super) fn tested_schema(&self) -> SchemaRef {
         let fields = self.tested.iter().map(Column::to_stored_field);
         Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+
+    /// Returns the specification with a further test of a column that it reads.
+    pub(super) fn with_test(&self, column: &str, test: Test) -> Self {
+        let mut spec = self.clone();
+        spec.predicate.terms.push(Term { column: column.to_owned(), test });
+        spec.tested.extend(self.columns.iter().find(|own| own.name == column).cloned());
+        spec
     }
 
     /// Returns the output schema.

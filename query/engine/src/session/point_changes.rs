@@ -7,8 +7,10 @@ use std::{
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::compiled_expression::{CompiledExpression, CompiledQuery};
-use hypertide_planner::row_condition::CompiledCondition;
+use hypertide_planner::{
+    compiled_expression::{CompiledExpression, CompiledQuery},
+    row_condition::CompiledCondition,
+};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_write::commit_guard::CommitGuard;

@@ -127,6 +127,90 @@ fn an_index_finds_ranges_of_texts_and_the_first_rows_of_an_order() {
     }
 }
 
+#[test]
+fn indexes_serve_nulls_that_come_first_floats_numerics_and_the_inner_side_of_a_join() {
+    let cluster = Cluster::start(1);
+    let [mut session, mut scanning] = [0; 2].map(|_| cluster.session());
+    must(&cluster, &mut scanning, "SET hypertide.enable_pushdown = off");
+    for sql in [
+        "CREATE TABLE w (id int PRIMARY KEY, n int, f float8, r real, d numeric)",
+        &format!(
+            "INSERT INTO w SELECT i, k, k / 4.0, k, k / 10.0 FROM generate_series(1, {ROWS}) i, LATERAL (SELECT i * 7919 % {ROWS} - 99 AS k) x"
+        ),
+        "CREATE TABLE few AS SELECT generate_series(1, 3000) AS id",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for column in ["n", "f", "r", "d"] {
+        must(&cluster, &mut session, &format!("CREATE INDEX by_{column} ON w ({column})"));
+    }
+    cluster.flush();
+    for change in [
+        "ANALYZE",
+        "UPDATE w SET n = NULL, f = NULL WHERE id IN (5, 9000)",
+        "INSERT INTO w (id, f, r, d) VALUES (-1, 'NaN', 'NaN', 'NaN'), (-2, '-0', '-0', 0), (-3, -'NaN'::float8, 1, 1)",
+        "UPDATE w SET n = NULL WHERE id % 10 = 0",
+    ] {
+        must(&cluster, &mut session, change);
+        for (query, index) in [
+            ("n FROM w ORDER BY n DESC LIMIT 4", "by_n"),
+            ("n, id FROM w ORDER BY n NULLS FIRST, id DESC LIMIT 3 OFFSET 1", "by_n"),
+            ("n FROM w WHERE n < 500 ORDER BY n DESC LIMIT 3", "by_n"),
+            ("f, id FROM w ORDER BY f DESC, id LIMIT 6", "by_f"),
+            ("r FROM w ORDER BY r LIMIT 3", "by_r"),
+            ("id FROM w WHERE f = 0 ORDER BY id", "by_f"),
+            ("id FROM w WHERE f > 4224 ORDER BY id", "by_f"),
+            ("id FROM w WHERE r BETWEEN -1.5 AND 2 ORDER BY id", "by_r"),
+            ("id FROM w WHERE d BETWEEN -0.2 AND 0.30 ORDER BY id", "by_d"),
+            ("w.* FROM few JOIN w ON w.id = few.id + 1 WHERE few.id = 7", "w_pkey"),
+        ] {
+            let query = &format!("SELECT {query}");
+            let expected = must(&cluster, &mut scanning, query);
+            (0..3)
+                .for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
+            let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
+            assert!(plan.contains(&format!("Indexes: {index}\n")), "{query}: {plan}");
+            must(&cluster, &mut session, "SET hypertide.enable_plan_cache = off");
+            assert_eq!(must(&cluster, &mut session, query), expected, "{query}");
+            must(&cluster, &mut session, "RESET ALL");
+        }
+        let unbuilt =
+            "SELECT indexrelname FROM pg_stat_user_indexes WHERE pg_relation_size(indexrelid) = 0";
+        if change == "ANALYZE" {
+            assert_eq!(must(&cluster, &mut session, unbuilt), "indexrelname\nw_pkey\nSELECT 1\n");
+        }
+    }
+}
+
+#[test]
+fn a_key_of_floats_has_one_zero_and_one_nan() {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    for sql in [
+        "CREATE TABLE p (f float8 PRIMARY KEY)",
+        "CREATE TABLE c (f float8 REFERENCES p)",
+        "INSERT INTO p VALUES ('-0'), (-'NaN'::float8), (1.5)",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for value in ["0", "-0", "NaN", "1.5"].repeat(2) {
+        let output = cluster.run(&mut session, &format!("INSERT INTO p VALUES ('{value}')"));
+        assert!(output.contains("23505"), "{value}: {output}");
+        must(&cluster, &mut session, &format!("INSERT INTO c VALUES ('{value}')"));
+        let update = format!("UPDATE p SET f = f WHERE f = '{value}'");
+        assert_eq!(must(&cluster, &mut session, &update), "UPDATE 1\n");
+        if value == "1.5" {
+            cluster.flush();
+        }
+    }
+    for _ in 0..3 {
+        assert!(
+            must(&cluster, &mut session, "SELECT * FROM c JOIN p USING (f)")
+                .ends_with("SELECT 8\n")
+        );
+    }
+}
+
 fn random_change(step: u64, key: u64, below: &mut impl FnMut(u64) -> u64) -> String {
     let new =
         format!("INSERT INTO t VALUES ({}, 'm{key}', {key}, '{key}', false)", ROWS + below(9));

@@ -15,13 +15,14 @@ use datafusion::{
 };
 use futures::TryStreamExt as _;
 use hypertide_distributed::{
-    ChunkScanExec, ExpressionLookup, ScanOrder, ScannedChunk,
+    ChunkScanExec, ExpressionLookup, NullOrder, ScanOrder, ScannedChunk,
     lookup::{LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX, WantedRows},
 };
 use hypertide_proto::{
     error::{Code, RpcError},
     predicate::{Term, Test},
 };
+use hypertide_sql::{functions::call::comparison_keys, pg_types::pg_type::PgType};
 use hypertide_storage::{IndexLookup, batch::bytes_of, passing};
 
 use crate::rules::{lookup_of, prepare_expression};
@@ -143,12 +144,21 @@ impl DecodedLookup {
     }
 }
 
-/// Returns the first `count` rows in an order with NULLs last, and those that tie with the last one.
+/// Returns the first `count` rows in an order, and those that tie with the last one.
 fn keep_first(rows: &RecordBatch, order: &ScanOrder, count: usize) -> Result<RecordBatch> {
     let values = rows.column(rows.schema_ref().index_of(&order.column)?);
+    let values = &match values.data_type().is_floating() {
+        true => comparison_keys(values, PgType::FLOAT8)?,
+        false => Arc::clone(values),
+    };
     // Equal values share the greatest of their ranks.
-    let ranks =
-        rank(values, Some(SortOptions { descending: order.descending, nulls_first: false }))?;
+    let ranks = rank(
+        values,
+        Some(SortOptions {
+            descending: order.descending,
+            nulls_first: order.nulls != NullOrder::Last,
+        }),
+    )?;
     let last = ranks.iter().filter(|rank| **rank as usize >= count).min();
     let are_kept: Vec<bool> =
         ranks.iter().map(|rank| last.is_none_or(|last| rank <= last)).collect();

@@ -25,12 +25,14 @@ use hypertide_runtime::{generation_cache::GenerationCache, worker_pool::cores};
 use hypertide_storage::ChunkStore;
 
 use super::lookup::DecodedLookup;
-use crate::row_condition::DecodedFilter;
-use crate::rules::{
-    JoinSpilling, aggregate_in_one_step, allow_spilling, filter_by_join_keys,
-    filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys, keep_stored_numerics,
-    look_up_expressions, merge_stored_partials, prepare_expressions, read_used_members,
-    search_ranges, speed_up_windows, yield_in_joins,
+use crate::{
+    row_condition::DecodedFilter,
+    rules::{
+        JoinSpilling, aggregate_in_one_step, allow_spilling, filter_by_join_keys,
+        filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys,
+        keep_stored_numerics, look_up_expressions, merge_stored_partials, prepare_expressions,
+        read_used_members, search_ranges, speed_up_windows, yield_in_joins,
+    },
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:

@@ -7,7 +7,7 @@ use datafusion::{
     catalog::Session as _, config::ConfigOptions, datasource::source_as_provider,
     logical_expr::Expr,
 };
-use hypertide_distributed::{ScanIndex, ScanOrder, ScanSpec};
+use hypertide_distributed::{NullOrder, ScanIndex, ScanOrder, ScanSpec};
 use hypertide_sql::{
     binder::tree::{
         ColumnId, Join, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
@@ -433,7 +433,7 @@ impl<'a> ProgramCompiler<'a> {
         let mut read: BTreeSet<usize> = scan.columns.iter().map(|(_, at)| *at).collect();
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
         let limit = limit.filter(|limit| remaining.is_empty() && limit.fetch.is_some());
-        let order = limit.and_then(|limit| scan_order(scan, table, limit.order.first()?, self.ctx));
+        let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
         let counts = limit.filter(|limit| limit.order.is_empty() || order.is_some());
         let counts = counts.and_then(|limit| self.counts_of(limit));
         let lookup =
@@ -550,25 +550,26 @@ fn layout_of(scan: &TableScan) -> Vec<(ColumnId, DataType)> {
     scan.columns.iter().map(|(id, at)| (*id, schema.field(*at).data_type().clone())).collect()
 }
 
-/// Returns the order in which a scan finds the first rows by a sort key.
+/// Returns the order in which a scan finds the rows of a limit.
 fn scan_order(
     scan: &TableScan,
     table: &StoredTable,
-    key: &SortKey,
+    limit: &Limit,
     ctx: &QueryContext,
 ) -> Option<ScanOrder> {
+    let key = limit.order.first()?;
     let (_, at) =
         scan.columns.iter().find(|(id, _)| key.expression.kind == ScalarKind::Column(*id))?;
     let column = table.table().columns.columns.get(*at)?;
     let indexes = ScanIndex::all_of(&ctx.statement().snapshot.defining().catalog, table.table());
     let spec = ScanSpec { indexes, ..ScanSpec::of(table.table(), Some(&[*at])) };
-    // A scan reads rows with values first.
-    let is_fit = gives_order(column.column_type, spec.index_on(&column.name).is_some())
-        && !(column.nullable && key.nulls_first);
-    is_fit.then(|| ScanOrder {
+    let is_indexed = spec.index_on(&column.name).is_some();
+    let has_first_nulls = column.nullable && key.nulls_first;
+    gives_order(column.column_type, is_indexed).then(|| ScanOrder {
         column: column.name.clone(),
         descending: key.descending,
         rows: None,
         page: None,
+        nulls: NullOrder::new(has_first_nulls, limit.order.len() > 1 || limit.with_ties),
     })
 }

@@ -441,6 +441,6 @@ fn key_bytes(key: Value) -> Vec<u8> {
         Value::Text(text) => text.into_bytes(),
         Value::Bytes(bytes) => bytes,
         Value::Bool(truth) => vec![truth.into()],
-        Value::Float(_) => unreachable!("no key is a float"),
+        Value::Float(number) => number.to_le_bytes().into(),
     }
 }

@@ -7,7 +7,10 @@
 use std::{ptr, sync::Arc};
 
 use datafusion::{
-    common::{JoinSide, JoinType},
+    common::{
+        JoinSide, JoinType,
+        tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
+    },
     error::Result,
     physical_expr::PhysicalExprRef,
     physical_plan::{
@@ -48,6 +51,25 @@ pub(crate) fn filter_by_join_keys(plan: &Plan) -> Result<Plan> {
         }
     }
     with_inputs(plan, inputs.iter().map(filter_by_join_keys).collect::<Result<_>>()?)
+}
+
+/// Returns a fragment as EXPLAIN shows it: its scans have the filters that a data node will look up in indexes. It must not run.
+pub fn connect_indexed_scans(fragment: &Plan) -> Result<Plan> {
+    let connected = filter_by_join_keys(fragment)?;
+    let mut scans = Vec::new();
+    connected.apply(|node| {
+        scans.extend(node.downcast_ref::<ChunkScanExec>());
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let mut scans = scans.into_iter();
+    let shown = Arc::clone(fragment).transform_up(|node| {
+        let both = node.downcast_ref::<ChunkScanExec>().and_then(|own| Some((own, scans.next()?)));
+        Ok(match both.filter(|(old, new)| old.spec().used_indexes() != new.spec().used_indexes()) {
+            Some((_, new)) => Transformed::yes(Arc::new(new.clone()) as Plan),
+            None => Transformed::no(node),
+        })
+    });
+    Ok(shown?.data)
 }
 
 /// The inputs of a join, while they are connected.

@@ -4,14 +4,17 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::{
     common::tree_node::{Transformed, TransformedResult as _, TreeNode as _},
     error::Result,
     physical_expr::{
-        PhysicalExprRef, ScalarFunctionExpr, expressions::Column, split_conjunction,
+        PhysicalExprRef, ScalarFunctionExpr,
+        expressions::{CastExpr, Column},
+        split_conjunction,
         utils::collect_columns,
     },
-    physical_plan::{ExecutionPlan as _, filter::FilterExec},
+    physical_plan::{filter::FilterExec, projection::ProjectionExec},
 };
 use hypertide_distributed::{ChunkScanExec, ExpressionLookup, ScanSpec};
 use hypertide_proto::{predicate::Test, schema};
@@ -32,21 +35,32 @@ pub(crate) fn look_up_expressions(plan: Plan) -> Result<Plan> {
 /// Adds lookups to the scan below a filter. Returns any other operator as it is.
 pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     let Some(filter) = node.downcast_ref::<FilterExec>() else { return Ok(node) };
-    let scan = filter.input().downcast_ref::<ChunkScanExec>();
+    // It computes the expressions that a condition repeats, as BETWEEN does.
+    let shared = filter.input().downcast_ref::<ProjectionExec>();
+    let scan = shared.map_or(filter.input(), ProjectionExec::input).downcast_ref::<ChunkScanExec>();
     let Some(scan) = scan.filter(|scan| !scan.spec().indexes.is_empty()) else { return Ok(node) };
     let mut expression_lookups = Vec::new();
     for part in split_conjunction(filter.predicate()) {
-        if let Some((operand, test)) = test_of(part, &scan.schema())
+        if let Some((operand, test)) = test_of(part, &filter.input().schema())
             && IndexLookup::supports(&test)
         {
-            expression_lookups.extend(lookup_of(operand, test, scan.spec())?);
+            let whole =
+                shared.map(|own| own.projection_expr().unproject_expr(operand)).transpose()?;
+            let operand = whole.as_ref().unwrap_or(operand);
+            if !operand.is::<Column>() {
+                expression_lookups.extend(lookup_of(operand, test, scan.spec())?);
+            }
         }
     }
     if expression_lookups.is_empty() {
         return Ok(node);
     }
     let scan = scan.with_similar(ScanSpec { expression_lookups, ..scan.spec().clone() });
-    with_inputs(&node, vec![Arc::new(scan)])
+    let mut input: Plan = Arc::new(scan);
+    if shared.is_some() {
+        input = with_inputs(filter.input(), vec![input])?;
+    }
+    with_inputs(&node, vec![input])
 }
 
 /// Returns the lookup of a test on an expression over the columns of a scan; `None` if no index serves it.
@@ -80,8 +94,13 @@ pub(crate) fn lookup_of(
     Ok(Some(ExpressionLookup { index: index.to_owned(), columns, expression, definition, test }))
 }
 
-/// Returns true for the key by which a column of a type such as `numeric` or `char(n)` is compared.
+/// Returns true for the key by which a column of a type such as `numeric`, `real` or `char(n)` is compared.
 fn is_comparison_key(operand: &PhysicalExprRef, column: &schema::Column) -> bool {
+    if let Some(cast) = operand.downcast_ref::<CastExpr>() {
+        return column.column_type == schema::ColumnType::Real
+            && *cast.cast_type() == DataType::Float64
+            && cast.expr().is::<Column>();
+    }
     let call = operand.downcast_ref::<ScalarFunctionExpr>();
     let kernel = key_kernel(PgType::of_column(column.column_type));
     call.zip(kernel).is_some_and(|(call, (kernel, _))| {

@@ -7,13 +7,13 @@ use datafusion::{
     error::Result,
     logical_expr::Operator,
     physical_expr::{
-        LexOrdering, PhysicalExprRef,
+        LexOrdering, PhysicalExprRef, ScalarFunctionExpr,
         expressions::{BinaryExpr, Column},
         split_conjunction,
     },
     physical_plan::{filter::FilterExec, projection::ProjectionExec},
 };
-use hypertide_distributed::{ChunkScanExec, PageStart, ScanOrder};
+use hypertide_distributed::{ChunkScanExec, NullOrder, PageStart, ScanOrder};
 use hypertide_proto::{
     predicate::{Term, Test},
     schema::{self, ColumnType},
@@ -71,9 +71,20 @@ impl<'a> StreamedColumn<'a> {
 /// Applies the rule to the input of a sort.
 pub(super) fn ordered(plan: &Plan, sort: &LexOrdering, fetch: usize) -> Result<Plan> {
     let options = sort.first().options;
-    let Some(first) = StreamedColumn::of(&sort.first().expr, plan) else {
+    let key = &sort.first().expr;
+    let of_floats = key
+        .downcast_ref::<ScalarFunctionExpr>()
+        .filter(|own| matches!(own.name(), "pg.float_key" | "pg.unify_nans"));
+    let key = of_floats.and_then(|own| own.args().first()).unwrap_or(key);
+    let Some(first) = StreamedColumn::of(key, plan) else {
         return Ok(Arc::clone(plan));
     };
+    let spec = first.scan.spec();
+    // A cached plan must also fit an index that is created later.
+    let is_ordinary = spec.time.is_none();
+    if of_floats.is_some() && !is_ordinary {
+        return Ok(Arc::clone(plan));
+    }
     let by_time = sort.get(1).filter(|by| {
         StreamedColumn::of(&by.expr, plan)
             .is_some_and(|own| own.is_time() && ptr::eq(own.scan, first.scan))
@@ -81,13 +92,18 @@ pub(super) fn ordered(plan: &Plan, sort: &LexOrdering, fetch: usize) -> Result<P
     let (page, bound) = by_time
         .and_then(|by| page_start(&first, options.descending, by.options.descending))
         .unzip();
-    let spec = first.scan.spec();
-    // Nulls must sort last or not exist, since the scan reads rows with values first.
-    let fits = gives_order(first.column.column_type, spec.time.is_none() || by_time.is_some())
-        && (spec.never_null(first.column) || !options.nulls_first || page.is_some());
+    let has_first_nulls = options.nulls_first && !spec.never_null(first.column) && page.is_none();
+    let fits = gives_order(first.column.column_type, is_ordinary || by_time.is_some())
+        && (!has_first_nulls || is_ordinary);
+    let nulls = NullOrder::new(has_first_nulls, sort.len() > 1);
     let rows = scan_below(plan, false).map(|_| fetch);
-    let order =
-        ScanOrder { column: first.column.name.clone(), descending: options.descending, rows, page };
+    let order = ScanOrder {
+        column: first.column.name.clone(),
+        descending: options.descending,
+        rows,
+        page,
+        nulls,
+    };
     with_changed_scan(plan, first.scan, &|spec| {
         spec.order = fits.then(|| order.clone());
         spec.predicate
@@ -134,14 +150,15 @@ fn page_start(
     })
 }
 
-/// Returns true if the store can find the first rows by a column of this type. Texts gain only if they have an index, or name series.
-pub(crate) fn gives_order(column_type: ColumnType, takes_texts: bool) -> bool {
+/// Returns true if the store can find the first rows by a column of this type. Texts and floats gain only if they have an index, or name series.
+pub(crate) fn gives_order(column_type: ColumnType, takes_all: bool) -> bool {
     use ColumnType::{
-        BigInt, Date, Integer, Numeric, SmallInt, Text, Timestamp, TimestampTz, Uuid, Varchar,
+        BigInt, Date, Double, Integer, Numeric, Real, SmallInt, Text, Timestamp, TimestampTz, Uuid,
+        Varchar,
     };
     match column_type.without_precision() {
         SmallInt | Integer | BigInt | Numeric { .. } | Timestamp | TimestampTz | Date => true,
-        Text | Varchar(_) | Uuid => takes_texts,
+        Text | Varchar(_) | Uuid | Real | Double => takes_all,
         _ => false,
     }
 }

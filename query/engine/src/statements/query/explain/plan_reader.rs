@@ -17,7 +17,7 @@ use hypertide_distributed::{
     ChunkScanExec, ExchangeExec, RemoteFragmentExec, TimeMergeExec, find_aggregate,
 };
 use hypertide_meta::catalog::Catalog;
-use hypertide_planner::rules::RowEstimator;
+use hypertide_planner::rules::{RowEstimator, connect_indexed_scans};
 use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
 
 use super::{
@@ -97,7 +97,9 @@ impl<'a> PlanReader<'a> {
         }
         if let Some(remote) = plan.downcast_ref::<RemoteFragmentExec>() {
             // This copy of the fragment never runs.
-            let (fragment, columns) = self.read(remote.inner(), ShownFigures::None);
+            let connected = connect_indexed_scans(remote.inner());
+            let (fragment, columns) =
+                self.read(connected.as_ref().unwrap_or(remote.inner()), ShownFigures::None);
             let mut node = PlanNode::new("Data Node Scan");
             let nodes = DataNodeWork::list(remote, self.shown);
             node.chunks = Some(ChunkReads { excluded: remote.excluded(), nodes });
