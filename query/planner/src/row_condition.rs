@@ -60,6 +60,10 @@ impl CompiledCondition {
         let OpenExpression { expr, schema, inputs, .. } =
             OpenExpression::of(&all, Some(scan), style, Arc::clone(ctx.config().options()))
                 .ok()??;
+        // A constant such as `id = 1 AND false` wants no row.
+        if inputs.is_empty() {
+            return None;
+        }
         let condition = ctx.create_physical_expr(expr, &schema).ok()?;
         let name = |input: &ExpressionInput| match input {
             ExpressionInput::Column(at) => Some(scan.table.columns.get(*at)?.name.clone()),

@@ -229,6 +229,18 @@ fn a_lookup_reserves_its_row_only_if_that_passes_the_further_condition() {
 }
 
 #[test]
+fn a_further_condition_may_be_constant() {
+    let (cluster, mut session) = start(1);
+    for sql in ["INSERT INTO seen VALUES (1, 0)", "BEGIN"] {
+        must(&cluster, &mut session, sql);
+    }
+    for (further, count) in [("false", 0), ("true", 1), ("NULL", 0)] {
+        let update = format!("UPDATE seen SET n = 1 WHERE id = 1 AND {further}");
+        assert_eq!(must(&cluster, &mut session, &update), format!("UPDATE {count}\n"));
+    }
+}
+
+#[test]
 fn a_row_with_a_further_condition_is_also_held_if_a_plan_reads_it() {
     let (cluster, mut session) = start(2);
     for sql in [
