@@ -14,7 +14,8 @@ use arrow::{
     datatypes::{
         ArrowDictionaryKeyType, ArrowNativeType, BinaryType, ByteArrayType, DataType, Date32Type,
         Decimal128Type, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type,
-        TimestampMicrosecondType, UInt16Type, Utf8Type,
+        Time64MicrosecondType, TimeUnit, TimestampMicrosecondType, UInt16Type, UInt32Type,
+        Utf8Type,
     },
 };
 use hypertide_proto::predicate::{Test, Value, Zone};
@@ -79,6 +80,8 @@ fn compare(test: &Test, array: &dyn Array) -> Option<BooleanBuffer> {
         DataType::Int16 => integers::<Int16Type>(test, array),
         DataType::Int32 => integers::<Int32Type>(test, array),
         DataType::Int64 => integers::<Int64Type>(test, array),
+        DataType::UInt32 => integers::<UInt32Type>(test, array),
+        DataType::Time64(TimeUnit::Microsecond) => integers::<Time64MicrosecondType>(test, array),
         DataType::Date32 => integers::<Date32Type>(test, array),
         DataType::Timestamp(..) => integers::<TimestampMicrosecondType>(test, array),
         DataType::Decimal128(..) => integers::<Decimal128Type>(test, array),

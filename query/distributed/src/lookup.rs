@@ -64,8 +64,18 @@ pub struct LookupShape {
 pub struct WantedRows {
     /// Tests that each row passes, with the positions of their keys.
     pub tests: Vec<(usize, Test)>,
-    /// Number of rows that suffice. If the scan has an order, they are its first ones and their ties.
+    /// Number of rows that suffice. If there is an order, they are its first ones and their ties.
     pub first: Option<usize>,
+    /// The order, unless the scan has one.
+    pub order: Option<KeyOrder>,
+}
+
+/// An order by the key at a position.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct KeyOrder {
+    pub key: usize,
+    pub descending: bool,
+    pub nulls_first: bool,
 }
 
 /// The part of a request that a [`LookupShape`] lacks.

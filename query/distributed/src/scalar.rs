@@ -1,14 +1,19 @@
 //! Converts between DataFusion's constants and the values that zone maps and predicates hold.
 
-use datafusion::{arrow::datatypes::DataType, common::ScalarValue};
+use datafusion::{
+    arrow::datatypes::{DataType, TimeUnit},
+    common::ScalarValue,
+};
 use hypertide_proto::predicate::Value;
 
-/// Converts a constant to a zone map value; `None` for NULL and for types that columns cannot have.
+/// Converts a constant to a zone map value; `None` for NULL and for types that chunk stores cannot compare.
 pub fn value_of(value: &ScalarValue) -> Option<Value> {
     Some(match value {
         ScalarValue::Int16(Some(value)) => Value::Int((*value).into()),
         ScalarValue::Int32(Some(value)) => Value::Int((*value).into()),
         ScalarValue::Int64(Some(value)) => Value::Int((*value).into()),
+        ScalarValue::UInt32(Some(value)) => Value::Int((*value).into()),
+        ScalarValue::Time64Microsecond(Some(value)) => Value::Int((*value).into()),
         ScalarValue::Utf8(Some(value)) => Value::Text(value.clone()),
         ScalarValue::Boolean(Some(value)) => Value::Bool(*value),
         ScalarValue::Binary(Some(value)) => Value::Bytes(value.clone()),
@@ -27,6 +32,12 @@ pub fn scalar_of(value: &Value, data_type: &DataType) -> Option<ScalarValue> {
         (Value::Int(value), DataType::Int16) => ScalarValue::Int16(Some((*value).try_into().ok()?)),
         (Value::Int(value), DataType::Int32) => ScalarValue::Int32(Some((*value).try_into().ok()?)),
         (Value::Int(value), DataType::Int64) => ScalarValue::Int64(Some((*value).try_into().ok()?)),
+        (Value::Int(value), DataType::UInt32) => {
+            ScalarValue::UInt32(Some((*value).try_into().ok()?))
+        }
+        (Value::Int(value), DataType::Time64(_)) => {
+            ScalarValue::Time64Microsecond(Some((*value).try_into().ok()?))
+        }
         (Value::Int(value), DataType::Date32) => {
             ScalarValue::Date32(Some((*value).try_into().ok()?))
         }
@@ -43,6 +54,20 @@ pub fn scalar_of(value: &Value, data_type: &DataType) -> Option<ScalarValue> {
         (Value::Bool(value), DataType::Boolean) => ScalarValue::Boolean(Some(*value)),
         _ => return None,
     })
+}
+
+/// Returns true if [`value_of`] converts the constants of a type.
+pub const fn has_values(data_type: &DataType) -> bool {
+    use DataType::{
+        Binary, Boolean, Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Time64,
+        Timestamp, UInt32, Utf8,
+    };
+    match data_type {
+        Int16 | Int32 | Int64 | UInt32 | Float32 | Float64 | Decimal128(..) => true,
+        Utf8 | Binary | Boolean | Date32 => true,
+        Time64(unit) | Timestamp(unit, _) => matches!(unit, TimeUnit::Microsecond),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

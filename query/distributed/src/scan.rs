@@ -28,7 +28,10 @@ pub use count::count_rows;
 pub use dictionary_groups::TextsExec;
 pub use frozen_scan::{FROZEN_VERSION, FrozenScan};
 pub use key_filter::{JoinKeysExec, KeyFilter, KeyMatch};
-pub use scan_index::{ExpressionLookup, ScanIndex};
+pub use scan_index::{
+    ScanIndex,
+    scan_expression::{ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression},
+};
 pub use scan_reader::{Binding, ScanTotals};
 pub use scan_spec::{
     CHUNK_COLUMN, NullOrder, PageStart, ScanOrder, ScanSpec, ScannedChunk, fixes_value,

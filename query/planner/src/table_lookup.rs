@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
-    datatypes::{DataType, Schema, TimeUnit},
+    datatypes::{DataType, Schema},
 };
 use datafusion::{
     catalog::{Session as _, TableProvider as _},
@@ -16,8 +16,8 @@ use datafusion::{
 };
 use hypertide_distributed::{
     ScanIndex, ScanOrder, ScanSpec,
-    lookup::{LOOKUP_ROWS_MAX, LookupShape, WantedRows},
-    scalar::value_of,
+    lookup::{KeyOrder, LOOKUP_ROWS_MAX, LookupShape, WantedRows},
+    scalar::{has_values, value_of},
     scanned_field,
 };
 use hypertide_meta::catalog::Table;
@@ -34,8 +34,8 @@ use hypertide_sql::{
 use hypertide_storage::IndexLookup;
 
 use super::{
-    context::QueryContext, filtered_scan::expression_test::is_for_all_statements, rules::lookup_of,
-    stored_table::StoredTable,
+    context::QueryContext, filtered_scan::expression_test::is_for_all_statements,
+    rules::indexed_key, stored_table::StoredTable,
 };
 
 /// Number of rows up to which a lookup reads a table without an index. A plan does better for larger ones.
@@ -50,6 +50,7 @@ pub struct TableLookup {
     indexes: Vec<Option<String>>,
     /// The same for the order.
     order_index: Option<String>,
+    key_order: Option<KeyOrder>,
 }
 
 impl TableLookup {
@@ -102,13 +103,28 @@ impl TableLookup {
             let physical = ctx.create_physical_expr(key.clone(), &columns).ok()?;
             indexes.push(match key.try_as_col() {
                 Some(column) => spec.index_on(&column.name).map(str::to_owned),
-                None => lookup_of(&physical, Test::IsNotNull, &spec).ok()?.map(|own| own.index),
+                None => indexed_key(&physical, &spec)
+                    .ok()?
+                    .and_then(|own| spec.index_for(&own).map(str::to_owned)),
             });
             compiled.push(physical);
         }
         let order_index =
             spec.order.as_ref().and_then(|order| spec.index_on(&order.column)).map(str::to_owned);
-        Some(Self { table, shape: LookupShape::new(spec, compiled).ok()?, indexes, order_index })
+        Some(Self {
+            table,
+            shape: LookupShape::new(spec, compiled).ok()?,
+            indexes,
+            order_index,
+            key_order: None,
+        })
+    }
+
+    /// Lets a lookup without an order return the first rows by a key. Returns false if no index serves that.
+    pub(crate) fn order_by(&mut self, order: KeyOrder) -> bool {
+        self.order_index = self.index_of(order.key).map(str::to_owned);
+        self.key_order = self.order_index.is_some().then_some(order);
+        self.key_order.is_some()
     }
 
     /// Returns true if an index serves the key at a position.
@@ -136,7 +152,7 @@ impl TableLookup {
                     Test::In(key_values(values, *pg_type)?.into_iter().flatten().collect()),
                 ));
             }
-            self.fetch(WantedRows { tests, first: None }, ctx).await
+            self.fetch(WantedRows { tests, ..WantedRows::default() }, ctx).await
         };
         find.await.inspect_err(|error| tracing::debug!(%error, "a lookup needs a plan")).ok()
     }
@@ -161,12 +177,15 @@ impl TableLookup {
         if is_empty || wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
             return Ok(RecordBatch::new_empty(Arc::clone(&self.shape.schema)));
         }
-        let supported = wanted.tests.iter().filter(|(_, test)| IndexLookup::supports(test));
-        let mut used: BTreeSet<&str> =
-            supported.filter_map(|(key, _)| self.index_of(*key)).collect();
-        used.extend(
-            self.order_index.as_deref().filter(|_| used.is_empty() && wanted.first.is_some()),
-        );
+        let by_tests = |is_counted: fn(&Test) -> bool| {
+            let tests = wanted.tests.iter().filter(move |(_, test)| is_counted(test));
+            tests.filter_map(|(key, _)| self.index_of(*key))
+        };
+        let mut used: BTreeSet<&str> = by_tests(IndexLookup::is_selective).collect();
+        if used.is_empty() {
+            used.extend(self.order_index.as_deref().filter(|_| wanted.first.is_some()));
+            used.extend(by_tests(IndexLookup::supports));
+        }
         let is_narrow = wanted.first.is_some()
             || !used.is_empty()
             || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
@@ -182,6 +201,7 @@ impl TableLookup {
         let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
             return Err(needs_plan("no index of one node has the rows"));
         };
+        let wanted = WantedRows { order: self.key_order, ..wanted };
         let rows = self.shape.fetch(statement, fragment, wanted, reservation).await?;
         let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;
         let database = statement.snapshot.image.catalog.database_id();
@@ -205,7 +225,7 @@ pub fn comparable(expr: Expr, pg_type: PgType) -> Result<Expr, Error> {
 
 /// Returns a [`comparable`] expression over the columns of a table as a key; `None` if data nodes cannot test it.
 pub(crate) fn as_key(mut expr: Expr, table: &StoredTable) -> Option<Expr> {
-    use DataType::{Binary, Boolean, Date32, Decimal128, Int16, Int32, Int64, Timestamp, Utf8};
+    use DataType::{Int16, Int32, Int64};
     let columns = DFSchema::try_from(table.schema()).ok()?;
     let data_type = expr.get_type(&columns).ok()?;
     // Tests compare integers of all widths.
@@ -220,20 +240,8 @@ pub(crate) fn as_key(mut expr: Expr, table: &StoredTable) -> Option<Expr> {
     {
         expr = value.clone();
     }
-    let has_values = data_type.is_floating()
-        || matches!(
-            data_type,
-            Int16
-                | Int32
-                | Int64
-                | Utf8
-                | Binary
-                | Boolean
-                | Date32
-                | Decimal128(..)
-                | Timestamp(TimeUnit::Microsecond, _)
-        );
-    (has_values && expr.any_column_refs() && is_for_all_statements(&expr)).then_some(expr)
+    (has_values(&data_type) && expr.any_column_refs() && is_for_all_statements(&expr))
+        .then_some(expr)
 }
 
 /// Returns values in the form of keys of their type; `None` for NULL.

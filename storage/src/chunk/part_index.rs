@@ -63,6 +63,7 @@ enum SearchedValues<'a> {
 pub(crate) enum ValueKind {
     Number,
     Float,
+    Boolean,
     Text,
     Bytes,
 }

@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, cmp::Ordering, ops::Range, sync::Arc};
 
-use arrow::datatypes::DataType;
 use hypertide_proto::predicate::{Test, Value};
 
 use super::{Scan, are_all};
@@ -25,6 +24,8 @@ pub struct IndexLookup {
     pub key: IndexKey,
     /// The conditions.
     pub tests: Vec<Test>,
+    /// True if the reader also needs the rows whose value is NULL.
+    pub with_nulls: bool,
 }
 
 /// The rows of a segment that lookups leave.
@@ -39,17 +40,28 @@ pub(super) enum IndexedRows {
 }
 
 impl IndexLookup {
-    /// Returns true if an index can find the rows that pass a test.
+    /// Creates the lookup of the rows that pass all tests.
     #[must_use]
-    pub fn supports(test: &Test) -> bool {
-        !matches!(test, Test::IsNull | Test::IsNotNull)
-            && !exact::values_of(test).iter().any(|value| matches!(value, Value::Bool(_)))
+    pub const fn new(key: IndexKey, tests: Vec<Test>) -> Self {
+        Self { key, tests, with_nulls: false }
     }
 
-    /// Returns true if one of the tests lists values.
+    /// Returns true if an index can find the rows that pass a test.
+    #[must_use]
+    pub const fn supports(test: &Test) -> bool {
+        !matches!(test, Test::IsNull | Test::IsNotNull)
+    }
+
+    /// Like [`Self::supports`], but false for a boolean: most rows may well pass.
+    #[must_use]
+    pub fn is_selective(test: &Test) -> bool {
+        Self::supports(test) && !matches!(exact::values_of(test), [Value::Bool(_), ..])
+    }
+
+    /// Returns true if one of the tests lists values other than booleans.
     #[must_use]
     pub fn has_list(&self) -> bool {
-        self.tests.iter().any(|test| matches!(test, Test::In(_)))
+        self.tests.iter().any(|test| matches!(test, Test::In(_)) && Self::is_selective(test))
     }
 
     fn needed_key(&self) -> Cow<'_, IndexKey> {
@@ -76,33 +88,33 @@ impl IndexedRows {
 }
 
 impl Scan {
-    /// Lets the scan use indexes for these conditions, of which those on columns come first. Call this before any method that
-    /// lists blocks.
+    /// Lets the scan use indexes for these conditions. It skips those on expressions once earlier ones leave few rows. Call this
+    /// before any method that lists blocks.
     #[must_use]
     pub fn with_lookups(mut self, lookups: Vec<IndexLookup>) -> Self {
         self.lookups = lookups.into();
         self
     }
 
-    /// Guesses by indexes a test that `count` of the first rows in the order of a column pass, and few others. The reader must verify
-    /// that enough of them are visible. Returns `None` if zone maps find these rows, or if an index is missing.
-    pub fn bound_first(&mut self, column: &str, descending: bool, count: usize) -> Option<Test> {
-        let terms = self.request.predicate.terms.iter().filter(|term| term.column == column);
-        let tests: Vec<Test> = terms.map(|term| term.test.clone()).collect();
+    /// Guesses by indexes a test that `count` of the first rows of a lookup pass, and few others. Its key must be [for an
+    /// order](IndexKey::for_order_of). The reader must verify that enough of them are visible. Returns `None` if zone maps find these
+    /// rows, or if an index is missing.
+    pub fn bound_first(
+        &mut self,
+        IndexLookup { key, tests, .. }: &IndexLookup,
+        descending: bool,
+        count: usize,
+    ) -> Option<Test> {
         let mut bounds = Vec::new();
         for segment in
             Arc::clone(&self.segments).iter().filter(|own| own.block_count() > UNINDEXED_BLOCKS_MAX)
         {
-            if are_all(self.blocks.dead_blocks(segment).as_ref()) {
-                continue;
+            let is_sorted = |column| !key.sorts_texts() && is_sorted_by(segment, column);
+            if !are_all(self.blocks.dead_blocks(segment).as_ref())
+                && !key.column().is_some_and(is_sorted)
+            {
+                bounds.extend(self.index_of(segment, key)?.bound_first(tests, descending, count));
             }
-            let mut key = IndexKey::of_column(column);
-            if segment.schema().field_with_name(column).ok()?.data_type() == &DataType::Utf8 {
-                key = key.sorting_texts();
-            } else if is_sorted_by(segment, column) {
-                continue;
-            }
-            bounds.extend(self.index_of(segment, &key)?.bound_first(&tests, descending, count));
         }
         let better = if descending { Ordering::Greater } else { Ordering::Less };
         bounds.into_iter().reduce(|best, other| {
@@ -119,9 +131,11 @@ impl Scan {
         let mut found: Option<Vec<u32>> = None;
         let mut unlisted = IndexedRows::Unknown;
         for lookup in Arc::clone(&self.lookups).iter() {
-            // Computing an expression for few rows costs less than for all.
+            // Testing few rows costs less than computing an expression for all, or listing all with a boolean.
             let is_narrowed = found.is_some() || matches!(unlisted, IndexedRows::InFewBlocks);
-            if is_narrowed && lookup.key.column().is_none() {
+            let is_costly = lookup.key.column().is_none()
+                || !lookup.tests.iter().any(IndexLookup::is_selective);
+            if is_narrowed && is_costly {
                 continue;
             }
             if self.is_decided_by_zones(segment, lookup) {
@@ -129,7 +143,7 @@ impl Scan {
                     unlisted = IndexedRows::InFewBlocks;
                 }
             } else if let Some(index) = self.index_of(segment, &lookup.needed_key())
-                && let Some(mut rows) = index.find(&lookup.tests, most)
+                && let Some(mut rows) = index.find(&lookup.tests, lookup.with_nulls, most)
             {
                 #[cfg(feature = "bug_index_drops_edge")]
                 if hypertide_proto::planted::shown("bug_index_drops_edge") {

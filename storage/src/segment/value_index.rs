@@ -28,7 +28,7 @@ const SPLITTER_ROWS: usize = 32;
 const SPLITTER_BYTES_MAX: usize = 60;
 const _: () = assert!(SEGMENT_ROWS_MAX.is_power_of_two());
 
-/// The rows of a segment whose value is not NULL, sorted by it.
+/// The rows of a segment, sorted by their value.
 #[derive(Debug)]
 pub(crate) struct ValueIndex {
     kind: ValueKind,
@@ -37,6 +37,8 @@ pub(crate) struct ValueIndex {
     /// Number of bits that a distance loses.
     shift: u32,
     entries: Vec<u64>,
+    /// The rows whose value is NULL. They have no entry.
+    null_rows: Box<[u32]>,
     /// `None` unless it has texts in their order.
     splitters: Option<Splitters>,
 }
@@ -53,6 +55,7 @@ pub(crate) struct ValueIndexBuilder {
     kind: Option<ValueKind>,
     numbers: Vec<i128>,
     rows: Vec<u32>,
+    null_rows: Vec<u32>,
     next_row: u32,
 }
 
@@ -79,18 +82,21 @@ impl ValueIndex {
         let value = match (self.kind, &self.splitters) {
             (ValueKind::Number, _) => Value::Int(number),
             (ValueKind::Float, _) => Value::Float(float_of(number)?),
-            (ValueKind::Text, Some(Splitters(all))) => {
-                let at = usize::try_from(number - 1).ok().filter(|at| *at < all.len())?;
-                Value::Text(str::from_utf8(all.value(at)).ok()?.to_owned())
+            (ValueKind::Boolean, _) => (number == 1).then_some(Value::Bool(true))?,
+            (ValueKind::Text, Some(all)) => {
+                Value::Text(str::from_utf8(all.least_of(number)?).ok()?.to_owned())
             }
-            (ValueKind::Text, None) | (ValueKind::Bytes, _) => return None,
+            (ValueKind::Bytes, Some(all)) => Value::Bytes(all.least_of(number)?.to_vec()),
+            (ValueKind::Text | ValueKind::Bytes, None) => return None,
         };
         Some(if descending { Test::GtEq(value) } else { Test::Lt(value) })
     }
 
-    /// Returns the sorted rows that may pass all tests; `None` if there are over `most`, or if no test fits the values.
-    pub(crate) fn find(&self, tests: &[Test], most: usize) -> Option<Vec<u32>> {
-        let mut rows = Vec::new();
+    /// Returns the sorted rows that may pass all tests, and perhaps those with NULL; `None` if there are over `most`, or if no test
+    /// fits the values.
+    pub(crate) fn find(&self, tests: &[Test], with_nulls: bool, most: usize) -> Option<Vec<u32>> {
+        let null_rows: &[u32] = if with_nulls { &self.null_rows } else { &[] };
+        let mut rows = (null_rows.len() <= most).then(|| null_rows.to_vec())?;
         for range in self.ranges_of(tests)? {
             let entries = self.entries_in(range);
             if rows.len() + entries.len() > most {
@@ -118,6 +124,9 @@ impl ValueIndex {
                 [Value::Int(bound)] => exact::bounds(test, &[*bound]),
                 _ => None,
             },
+            (ValueKind::Boolean, ..) => {
+                exact::bounds(test, &[self.number_of(exact::values_of(test).first()?)?])
+            }
             (ValueKind::Text | ValueKind::Bytes, None, _) => None,
             (.., Test::Lt(value) | Test::LtEq(value)) => Some((i128::MIN, self.number_of(value)?)),
             (.., Test::Gt(value) | Test::GtEq(value)) => Some((self.number_of(value)?, i128::MAX)),
@@ -132,6 +141,7 @@ impl ValueIndex {
             |bytes| self.splitters.as_ref().map_or_else(|| hash(bytes), |all| all.rank(bytes));
         match (self.kind, value) {
             (ValueKind::Number, Value::Int(number)) => Some(*number),
+            (ValueKind::Boolean, Value::Bool(truth)) => Some((*truth).into()),
             (ValueKind::Float, Value::Float(float)) => Some(number_of_float(*float)),
             (ValueKind::Text, Value::Text(text)) => Some(of_bytes(text.as_bytes())),
             (ValueKind::Bytes, Value::Bytes(bytes)) => Some(of_bytes(bytes)),
@@ -166,6 +176,12 @@ impl Splitters {
         Self(all)
     }
 
+    /// Returns the least text that has a rank; `None` for the first rank, and beyond the last.
+    fn least_of(&self, rank: i128) -> Option<&[u8]> {
+        let at = usize::try_from(rank - 1).ok().filter(|at| *at < self.0.len())?;
+        Some(self.0.value(at))
+    }
+
     /// Counts the splitters up to a text.
     fn rank(&self, text: &[u8]) -> i128 {
         let (mut low, mut high) = (0, self.0.len());
@@ -189,10 +205,11 @@ impl ValueIndexBuilder {
     /// Adds the values of the next rows. Returns `None` if they have a type that cannot be indexed.
     pub(crate) fn add(&mut self, values: &dyn Array) -> Option<()> {
         use DataType::{
-            Binary, Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Timestamp, Utf8,
+            Binary, Boolean, Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Time64,
+            Timestamp, UInt32, Utf8,
         };
         let kind = match values.data_type() {
-            Int16 | Int32 | Int64 | Date32 | Timestamp(..) => {
+            Int16 | Int32 | Int64 | UInt32 | Date32 | Time64(_) | Timestamp(..) => {
                 let numbers = cast(values, &Int64).ok()?;
                 self.extend(numbers.as_primitive::<Int64Type>().iter(), i128::from);
                 ValueKind::Number
@@ -200,6 +217,10 @@ impl ValueIndexBuilder {
             Decimal128(..) => {
                 self.extend(values.as_primitive::<Decimal128Type>().iter(), i128::from);
                 ValueKind::Number
+            }
+            Boolean => {
+                self.extend(values.as_boolean().iter(), i128::from);
+                ValueKind::Boolean
             }
             Float32 | Float64 => {
                 let floats = cast(values, &Float64).ok()?;
@@ -224,6 +245,8 @@ impl ValueIndexBuilder {
             if let Some(value) = value {
                 self.numbers.push(number(value));
                 self.rows.push(self.next_row);
+            } else {
+                self.null_rows.push(self.next_row);
             }
             self.next_row += 1;
         }
@@ -240,7 +263,14 @@ impl ValueIndexBuilder {
         let min = self.numbers.iter().copied().min().unwrap_or(0);
         let max = self.numbers.iter().copied().max().unwrap_or(0);
         let shift = (u128::BITS - max.abs_diff(min).leading_zeros()).saturating_sub(RANK_BITS);
-        let index = ValueIndex { kind, span: min..=max, shift, entries: Vec::new(), splitters };
+        let index = ValueIndex {
+            kind,
+            span: min..=max,
+            shift,
+            entries: Vec::new(),
+            null_rows: self.null_rows.into(),
+            splitters,
+        };
         let entry =
             |(number, row): (&i128, &u32)| index.rank(*number) << ROW_BITS | u64::from(*row);
         let mut entries: Vec<u64> = self.numbers.iter().zip(&self.rows).map(entry).collect();
@@ -298,15 +328,17 @@ mod tests {
         fn a_search_finds_every_row_that_passes(
             numbers in prop::collection::vec(prop::option::of(number()), 1..12),
             tests in prop::collection::vec(test(), 1..3),
+            with_nulls: bool,
         ) {
             let values = Decimal128Array::from(numbers);
             let mut builder = ValueIndexBuilder::default();
             builder.add(&values.slice(0, 1)).unwrap();
             builder.add(&values.slice(1, values.len() - 1)).unwrap();
             let index = builder.finish().unwrap();
-            let found = index.find(&tests, usize::MAX).unwrap();
+            let found = index.find(&tests, with_nulls, usize::MAX).unwrap();
             for row in 0..values.len() {
-                let passes = tests.iter().all(|test| exact::passing(test, &values).value(row));
+                let passes = tests.iter().all(|test| exact::passing(test, &values).value(row))
+                    || (with_nulls && values.is_null(row));
                 let is_found = found.contains(&(row as u32));
                 prop_assert!(is_found || !passes, "row {row} is missing");
                 prop_assert!(is_found == passes || index.shift > 0 || tests.len() > 1);
@@ -324,7 +356,7 @@ mod tests {
             let index = builder.finish().unwrap();
             let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
             for test in tests.map(|test| test(Value::Float(bound))) {
-                let found = index.find(std::slice::from_ref(&test), usize::MAX).unwrap();
+                let found = index.find(std::slice::from_ref(&test), false, usize::MAX).unwrap();
                 prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
             }
         }
@@ -341,7 +373,7 @@ mod tests {
             let index = builder.finish().unwrap();
             let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
             for test in tests.map(|test| test(Value::Text(bound.clone()))) {
-                let found = index.find(std::slice::from_ref(&test), usize::MAX).unwrap();
+                let found = index.find(std::slice::from_ref(&test), false, usize::MAX).unwrap();
                 prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
             }
             let first = index.bound_first(&[], descending, 5);

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow::array::ArrayRef;
+use arrow::{array::ArrayRef, datatypes::DataType};
 use bytes::Bytes;
 use hypertide_proto::{ids::ChunkId, wire::storage::IndexSize};
 
@@ -77,6 +77,20 @@ impl IndexKey {
     /// Returns the key of an index that finds ranges of texts.
     pub(crate) fn sorting_texts(&self) -> Self {
         Self { name: KeyName { sorts_texts: true, ..self.name.clone() }, ..self.clone() }
+    }
+
+    /// Returns the key of an index that has values of this type in their order.
+    #[must_use]
+    pub fn for_order_of(self, values: &DataType) -> Self {
+        if matches!(values, DataType::Utf8 | DataType::Binary) {
+            self.sorting_texts()
+        } else {
+            self
+        }
+    }
+
+    pub(crate) const fn sorts_texts(&self) -> bool {
+        self.name.sorts_texts
     }
 
     /// Returns the column that is the key; `None` for a computed key.

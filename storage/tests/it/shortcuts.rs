@@ -164,6 +164,7 @@ async fn each_shortcut_leaves_only_the_block_with_the_row() {
 
 fn lookups_of(terms: &[Term]) -> Vec<IndexLookup> {
     let lookup = |term: &Term| IndexLookup {
+        with_nulls: false,
         key: IndexKey::of_column(&term.column),
         tests: vec![term.test.clone()],
     };
@@ -181,7 +182,7 @@ fn by_capitals(time: i64, failing: Option<i64>) -> Vec<IndexLookup> {
         Ok(Arc::new(texts.iter().map(|own| own.map(str::to_uppercase)).collect::<StringArray>()))
     });
     let capitals = Value::Text(trace(time).unwrap().to_uppercase());
-    vec![IndexLookup { key, tests: vec![Test::In(vec![capitals])] }]
+    vec![IndexLookup::new(key, vec![Test::In(vec![capitals])])]
 }
 
 #[tokio::test]
@@ -231,7 +232,7 @@ async fn an_index_is_built_by_the_second_lookup_and_then_reads_no_byte() {
     for _ in 0..5 {
         let key = IndexKey::computed(vec!["trace".into()], "costly".into(), |_| unreachable!());
         let mut lookups = lookups_of(&terms);
-        lookups.push(IndexLookup { key, tests: vec![Test::In(Vec::new())] });
+        lookups.push(IndexLookup::new(key, vec![Test::In(Vec::new())]));
         let (found, _) = read_times(open_scan(&store, &terms, 20).with_lookups(lookups));
         assert_eq!(found, [25_008, 25_009]);
     }

@@ -25,13 +25,17 @@ use datafusion::{
 };
 use futures::{TryStreamExt as _, stream};
 use hypertide_proto::{
-    predicate::{Term, Test, Value},
+    predicate::{Test, Value},
     schema::Column,
 };
 use tokio::sync::SetOnce;
 
 use super::series_ranges::{RangeCollector, SeriesRanges};
-use crate::{NearestRows, is_countable, run_aggregate::evaluate, scalar::value_of};
+use crate::{
+    ExpressionKey, NearestRows, is_countable,
+    run_aggregate::evaluate,
+    scalar::{has_values, value_of},
+};
 
 /// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
 const LISTED_KEYS_MAX: usize = 64;
@@ -46,10 +50,12 @@ pub enum KeyMatch {
     AtMost,
 }
 
-/// Conditions on one column of a scan, known once the build side of a join is read.
+/// Conditions on a column or an indexed expression of a scan, known once the build side of a join is read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyFilter {
+    /// The column, or a description of the expression.
     pub column: String,
+    pub(super) expression: Option<Arc<ExpressionKey>>,
     matching: KeyMatch,
     listed_max: usize,
     /// For a filter by ranges, their columns.
@@ -71,7 +77,10 @@ fn compares_alike(column: &Column) -> bool {
 impl KeyFilter {
     /// Creates a filter; `None` for a column that scans do not compare as joins do.
     pub fn new(column: &Column, matching: KeyMatch, is_indexed: bool) -> Option<Self> {
-        compares_alike(column).then(|| Self {
+        let is_looked_up =
+            is_indexed && matching == KeyMatch::Equal && has_values(&column.column_type.to_arrow());
+        (is_looked_up || compares_alike(column)).then(|| Self {
+            expression: None,
             column: column.name.clone(),
             matching,
             listed_max: match matching {
@@ -82,6 +91,20 @@ impl KeyFilter {
             blank: None,
             outcome: Arc::default(),
         })
+    }
+
+    /// Creates a filter by equal values of an expression. The join and the scan must run on the same node.
+    pub fn of_expression(key: Arc<ExpressionKey>) -> Self {
+        let names: Vec<_> = key.value.columns.iter().map(|own| own.name.as_str()).collect();
+        let prefix = if key.compares_column { "" } else { "an expression of " };
+        Self {
+            column: format!("{prefix}{}", names.join(" and ")),
+            expression: Some(key),
+            matching: KeyMatch::Equal,
+            listed_max: INDEXED_KEYS_MAX,
+            blank: None,
+            outcome: Arc::default(),
+        }
     }
 
     /// Creates a filter by the ranges of each key.
@@ -116,9 +139,8 @@ impl KeyFilter {
     }
 
     /// Returns the conditions; none before the filter is complete.
-    pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
-        let tests = self.outcome.get().into_iter().flat_map(|own| &own.tests);
-        tests.map(|test| Term { column: self.column.clone(), test: test.clone() })
+    pub(super) fn tests(&self) -> &[Test] {
+        self.outcome.get().map_or(&[], |own| &own.tests)
     }
 }
 
@@ -279,12 +301,14 @@ impl KeyCollector {
 
     fn tests(&self) -> Vec<Test> {
         let mut keys: Vec<&ScalarValue> = self.seen.iter().filter(|key| !key.is_null()).collect();
-        keys.sort_by(|one, other| {
-            one.partial_cmp(other).expect("keys have one type, and are no floats")
-        });
+        keys.sort_by(|one, other| one.partial_cmp(other).expect("keys have one type"));
         let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
         match (values.as_deref(), self.filter.matching) {
             (None, _) => Vec::new(),
+            // A range would rarely exclude rows, but need an index of its own.
+            _ if self.filter.expression.is_some() && self.seen.len() > self.filter.listed_max => {
+                Vec::new()
+            }
             (Some([least, ..]), KeyMatch::AtLeast) => vec![Test::GtEq(least.clone())],
             (Some([.., greatest]), KeyMatch::AtMost) => vec![Test::LtEq(greatest.clone())],
             (Some([least, .., greatest]), _)

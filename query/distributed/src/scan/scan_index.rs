@@ -4,38 +4,23 @@
 //! predicate. For an element that is an expression, they index the query's own expression over the same columns, so the answer
 //! does not depend on whether the two are equal.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter::zip,
-    sync::Arc,
-};
+pub(super) mod scan_expression;
 
-use arrow::{
-    array::{ArrayRef, RecordBatch},
-    datatypes::{Schema, SchemaRef},
-};
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
-use datafusion::{
-    error::Result,
-    physical_expr::PhysicalExprRef,
-    physical_plan::{empty::EmptyExec, projection::ProjectionExec},
-};
-use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
 use hypertide_proto::{
     predicate::{Predicate, Term, Test},
-    schema::{Column, ColumnType, RowExpression},
+    schema::{ColumnType, RowExpression},
     wire::storage::IndexSize,
 };
-use hypertide_sql::{
-    functions::call::key_kernel,
-    pg_types::{pg_type::PgType, stored_form::from_stored},
-};
-use hypertide_storage::{Error, IndexKey, IndexLookup};
+use hypertide_sql::{functions::call::key_kernel, pg_types::pg_type::PgType};
+use hypertide_storage::{IndexKey, IndexLookup};
 use serde::{Deserialize, Serialize};
 
-use super::{ScanSpec, scanned_field};
-use crate::FragmentCodec;
+use self::scan_expression::ExpressionKey;
+use super::ScanSpec;
 
 /// One in this number of rows is expected to have a value of an index that is not unique, as in PostgreSQL without statistics.
 const EQUAL_SHARE: u64 = 200;
@@ -50,20 +35,6 @@ pub struct ScanIndex {
     expressions: Vec<BTreeSet<String>>,
     /// True if `columns` are unique among all rows.
     is_key: bool,
-}
-
-/// Conditions on an expression that an index serves. A filter above the scan repeats them.
-#[derive(Clone, Debug)]
-pub struct ExpressionLookup {
-    /// Name of the index.
-    pub index: String,
-    /// The columns that the expression reads.
-    pub columns: Vec<Column>,
-    /// The expression over rows that consist of these columns, ready to run.
-    pub expression: PhysicalExprRef,
-    /// The [encoded](Self::encode) expression.
-    pub definition: Bytes,
-    pub test: Test,
 }
 
 impl ScanIndex {
@@ -136,7 +107,7 @@ impl ScanIndex {
         let count_listed = |stored: &String| {
             let name = &table.columns.column_stored_as(stored)?.name;
             predicate.terms.iter().find_map(|Term { column, test }| match test {
-                Test::In(values) if column == name && IndexLookup::supports(test) => {
+                Test::In(values) if column == name && IndexLookup::is_selective(test) => {
                     Some(values.len() as u64)
                 }
                 _ => None,
@@ -162,23 +133,38 @@ impl ScanSpec {
         positions.min_by_key(|(position, _)| *position).map(|(_, name)| name)
     }
 
-    /// Returns the name of an index that has an expression over exactly these columns.
-    pub fn index_on_expression(&self, columns: &[Column]) -> Option<&str> {
-        let read = columns.iter().map(|column| column.stored_name().to_owned()).collect();
-        let index = self.indexes.iter().find(|index| index.expressions.contains(&read))?;
-        Some(&index.name)
+    /// Returns the name of an index that serves a key: one on its only column, or with an expression over exactly its columns.
+    pub fn index_for(&self, key: &ExpressionKey) -> Option<&str> {
+        let read = || key.value.stored_names();
+        let on_column = read()
+            .next()
+            .filter(|_| key.compares_column)
+            .and_then(|own| self.index_on_stored(&own));
+        on_column.or_else(|| {
+            let read = read().collect();
+            let index = self.indexes.iter().find(|index| index.expressions.contains(&read))?;
+            key.is_computed().then_some(index.name.as_str())
+        })
     }
 
     /// Returns the names of the indexes that the scan may use.
     pub fn used_indexes(&self) -> Vec<&str> {
-        let terms = self.predicate.terms.iter().filter(|term| IndexLookup::supports(&term.test));
-        let keys = self.key_filters.iter().map(|filter| &filter.column);
-        let columns = terms.map(|term| &term.column).chain(keys);
-        let names = columns.filter_map(|column| self.index_on(column));
-        let names = names.chain(self.expression_lookups.iter().map(|own| own.index.as_str()));
-        let mut names: BTreeSet<_> = names.collect();
-        let order = self.order.as_ref().filter(|order| names.is_empty() && order.rows.is_some());
-        names.extend(order.and_then(|order| self.index_on(&order.column)));
+        let by_terms = |is_counted: fn(&Test) -> bool| {
+            let terms = self.predicate.terms.iter().filter(move |term| is_counted(&term.test));
+            terms.filter_map(|term| self.index_on(&term.column))
+        };
+        let mut names: BTreeSet<_> = by_terms(IndexLookup::is_selective).collect();
+        names.extend(self.expression_lookups.iter().filter_map(|own| self.index_for(&own.key)));
+        names.extend(self.key_filters.iter().filter_map(|filter| match &filter.expression {
+            Some(key) => self.index_for(key),
+            None => self.index_on(&filter.column),
+        }));
+        if names.is_empty() {
+            let order = self.order.as_ref().filter(|order| order.rows.is_some());
+            names.extend(order.and_then(|order| self.index_on(&order.column)));
+            names.extend(self.expression_order.as_ref().and_then(|own| self.index_for(&own.key)));
+            names.extend(by_terms(IndexLookup::supports));
+        }
         names.into_iter().collect()
     }
 
@@ -191,54 +177,19 @@ impl ScanSpec {
         let columns: BTreeSet<&String> = terms().map(|term| &term.column).collect();
         let lookups = columns.into_iter().map(|column| {
             let tests = terms().filter(|term| term.column == *column).map(|term| term.test.clone());
-            IndexLookup { key: IndexKey::of_column(column), tests: tests.collect() }
+            IndexLookup::new(IndexKey::of_column(column), tests.collect())
         });
         let mut computed: BTreeMap<&Bytes, IndexLookup> = BTreeMap::new();
         for own in &self.expression_lookups {
+            let untested = || IndexLookup::new(own.key.to_index_key(), Vec::new());
             computed
-                .entry(&own.definition)
-                .and_modify(|lookup| lookup.tests.push(own.test.clone()))
-                .or_insert_with(|| own.to_lookup());
+                .entry(&own.key.definition)
+                .or_insert_with(untested)
+                .tests
+                .push(own.test.clone());
         }
-        lookups.chain(computed.into_values()).collect()
-    }
-}
-
-impl ExpressionLookup {
-    /// Returns the schema of rows that consist of these columns.
-    pub fn schema_of(columns: &[Column]) -> SchemaRef {
-        Arc::new(Schema::new(columns.iter().map(scanned_field).collect::<Vec<_>>()))
-    }
-
-    /// Returns bytes that differ for any two expressions over these columns, and for other types of the columns.
-    pub fn encode(expression: &PhysicalExprRef, columns: &[Column]) -> Result<Bytes> {
-        let rows = Arc::new(EmptyExec::new(Self::schema_of(columns)));
-        let plan = ProjectionExec::try_new([(Arc::clone(expression), String::new())], rows)?;
-        physical_plan_to_bytes_with_extension_codec(Arc::new(plan), &FragmentCodec)
-    }
-
-    fn to_lookup(&self) -> IndexLookup {
-        let schema = Self::schema_of(&self.columns);
-        let expression = Arc::clone(&self.expression);
-        let compute = move |stored: Vec<ArrayRef>| -> Result<ArrayRef> {
-            let columns = zip(&stored, schema.fields());
-            let columns = columns.map(|(values, field)| from_stored(values, field.data_type()));
-            let rows =
-                RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
-            expression.evaluate(&rows)?.into_array_of_size(rows.num_rows())
-        };
-        let names = self.columns.iter().map(|column| column.stored_name().to_owned()).collect();
-        let key = IndexKey::computed(names, self.definition.clone(), move |stored| {
-            compute(stored).map_err(|error| Error::Filter(Box::new(error)))
-        });
-        IndexLookup { key, tests: vec![self.test.clone()] }
-    }
-}
-
-impl PartialEq for ExpressionLookup {
-    fn eq(&self, other: &Self) -> bool {
-        self.columns == other.columns
-            && self.definition == other.definition
-            && self.test == other.test
+        let mut all: Vec<_> = lookups.chain(computed.into_values()).collect();
+        all.sort_by_key(|own| !own.tests.iter().any(IndexLookup::is_selective));
+        all
     }
 }

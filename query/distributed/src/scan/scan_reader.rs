@@ -1,5 +1,7 @@
 //! Runs a scan on a data node: reads one chunk after the other and skips what the operators above do not need.
 
+mod index_bounds;
+
 use std::sync::{
     Arc,
     atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -22,9 +24,7 @@ use hypertide_proto::{
     predicate::{Term, Test},
 };
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{
-    ChunkStore, IndexLookup, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top,
-};
+use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
 
 use super::{
     TextCondition,
@@ -39,9 +39,6 @@ use crate::OwnRows;
 
 /// Number of rows up to which the batches of a top-k scan are combined.
 const COMBINED_ROWS: usize = 256;
-/// Factor between two guesses of the rows of an index that a top-k scan needs, and their greatest number.
-const GUESS_FACTOR: usize = 16;
-const GUESSED_ROWS_MAX: usize = 16_384;
 
 /// Totals over the scans of a fragment, updated while they run.
 #[derive(Debug, Default)]
@@ -311,33 +308,6 @@ impl Reader {
         Ok(scan.with_text_filters(texts.collect()).with_lookups(spec.index_lookups()))
     }
 
-    /// Returns the specification of a top-k scan with a further term that enough rows pass, if an index of the order finds one.
-    fn bound_by_index(&self, scan: &mut Scan, chunk: &ScannedChunk) -> Result<Option<ScanSpec>> {
-        let Some(ScanOrder { column, descending, rows: Some(wanted), .. }) = &self.spec.order
-        else {
-            return Ok(None);
-        };
-        if self.spec.index_on_stored(column).is_none()
-            || self.spec.index_lookups().iter().any(IndexLookup::has_list)
-        {
-            return Ok(None);
-        }
-        // Some of the first rows may be deleted, or fail other conditions.
-        let counts = std::iter::successors(Some(wanted.saturating_mul(2)), |count| {
-            count.checked_mul(GUESS_FACTOR)
-        });
-        for count in counts.take_while(|count| (1..=GUESSED_ROWS_MAX).contains(count)) {
-            let Some(test) = scan.bound_first(column, *descending, count) else { break };
-            let spec = self.spec.with_test(column, test);
-            let mut probe = self.filtered_scan(&spec, chunk)?.limit(*wanted as u64);
-            let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
-            if found.map_err(store_error)? == *wanted {
-                return Ok(Some(spec));
-            }
-        }
-        Ok(None)
-    }
-
     /// Starts the scan of a chunk with everything that lets it skip rows.
     fn open(&mut self, mut chunk: ScannedChunk) -> Result<(Scan, ScannedChunk)> {
         self.spec.enter_chunk(chunk.id);
@@ -345,7 +315,7 @@ impl Reader {
         binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
         let mut scan = self.filtered_scan(&self.spec, &chunk)?;
         if let Some(bounded) = self.bound_by_index(&mut scan, &chunk)? {
-            scan = self.filtered_scan(&bounded, &chunk)?;
+            scan = bounded;
         } else if let Some(order) = self.order_with_first_nulls() {
             scan =
                 self.filtered_scan(&self.spec.with_test(&order.column, Test::IsNotNull), &chunk)?;

@@ -19,7 +19,8 @@ use hypertide_storage::{Asked, Latest, LatestBy, RowsSince, SampleShares, with_w
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ExpressionLookup, KeyFilter, ScanIndex, TextCondition, TopBuckets, series_ranges::SeriesRanges,
+    ExpressionLookup, ExpressionOrder, KeyFilter, ScanIndex, TextCondition, TopBuckets,
+    series_ranges::SeriesRanges,
 };
 use crate::route::ScanChunk;
 
@@ -48,7 +49,7 @@ pub struct ScannedChunk {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ScanOrder {
     /// Name of a column of integers, decimals, timestamps or dates; for a page also of texts, and in an ordinary table
-    /// of texts or floats.
+    /// of texts, floats or times of day.
     pub column: String,
     /// True if the greatest values come first.
     pub descending: bool,
@@ -141,6 +142,9 @@ pub struct ScanSpec {
     /// Conditions of the filter above that these indexes serve. Each node derives them from that filter.
     #[serde(skip)]
     pub expression_lookups: Vec<ExpressionLookup>,
+    /// The same for the sort above, unless `order` describes it.
+    #[serde(skip)]
+    pub expression_order: Option<Arc<ExpressionOrder>>,
     /// For an aggregate of which only the groups of the first or last time buckets are needed.
     pub buckets: Option<TopBuckets>,
     /// Order in which rows are needed, so that the scan can stop before it has read all.
@@ -257,7 +261,12 @@ impl ScanSpec {
     /// Returns the same scan with the key filters in its predicate.
     pub(super) fn with_known_keys(mut self) -> Self {
         for filter in std::mem::take(&mut self.key_filters) {
-            self.predicate.terms.extend(filter.terms());
+            for test in filter.tests().iter().cloned() {
+                match filter.expression.clone() {
+                    Some(key) => self.expression_lookups.push(ExpressionLookup { key, test }),
+                    None => self.predicate.terms.push(Term { column: filter.column.clone(), test }),
+                }
+            }
             self.ranges.extend(filter.ranges());
         }
         if let Some(own) = self.ranges.iter().find(|own| own.nearest.is_some()) {

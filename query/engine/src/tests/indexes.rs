@@ -182,6 +182,104 @@ fn indexes_serve_nulls_that_come_first_floats_numerics_and_the_inner_side_of_a_j
     }
 }
 
+/// Checks that an index on `key` finds rows, orders and joins, in plans and in programs. `value` rises with `k`.
+fn check_index(column_type: &str, value: &str, key: &str) {
+    let cluster = Cluster::start(1);
+    let [mut session, mut planning, mut scanning] = [0; 3].map(|_| cluster.session());
+    must(&cluster, &mut planning, "SET hypertide.enable_plan_cache = off");
+    must(&cluster, &mut scanning, "SET hypertide.enable_pushdown = off");
+    let of = |k: &str| format!("({})::{column_type}", value.replace('k', k));
+    // The first block has the least and the greatest values, and zone maps exclude none for others.
+    let spread = format!(
+        "(CASE WHEN i <= 300 THEN i WHEN i <= 600 THEN 30000 + i ELSE 1000 + i * 7919 % {ROWS} END)"
+    );
+    for sql in [
+        &format!("CREATE TABLE w (id int PRIMARY KEY, old {column_type})"),
+        &format!("INSERT INTO w SELECT i, {} FROM generate_series(1, {ROWS}) i", of(&spread)),
+        &format!("CREATE TABLE few AS SELECT {} AS v", of("8000")),
+        "ALTER TABLE w RENAME old TO v",
+        &format!("CREATE INDEX by_v ON w ({key})"),
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    cluster.flush();
+    let key_of = |value: &str| key.replace('v', value);
+    let queries = [
+        format!("SELECT * FROM w WHERE {key} = {}", key_of(&of("8000"))),
+        format!("SELECT {key}, id FROM w ORDER BY 1 DESC, 2 LIMIT 3"),
+        format!(
+            "SELECT id FROM w WHERE {key} > {} ORDER BY {key} LIMIT 2 OFFSET 1",
+            key_of(&of("50"))
+        ),
+        format!("SELECT id FROM few JOIN w ON {} = {}", key_of("w.v"), key_of("few.v")),
+    ];
+    for change in ["ANALYZE", "UPDATE w SET v = NULL WHERE id BETWEEN 40 AND 70 OR id = 9000"] {
+        must(&cluster, &mut session, change);
+        for query in &queries {
+            let expected = must(&cluster, &mut scanning, query);
+            (0..3)
+                .for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
+            assert_eq!(must(&cluster, &mut planning, query), expected, "{query}");
+            let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
+            assert!(plan.contains("Indexes: by_v\n"), "{query}: {plan}");
+            if change == "ANALYZE" {
+                let tables = 1 + u64::from(query.contains("JOIN"));
+                assert_eq!(blocks_read(&cluster, &mut session, query), tables, "{query}");
+            }
+        }
+    }
+}
+
+#[test]
+fn indexes_serve_times_of_day_floats_and_bytes() {
+    check_index("time", "time '00:00' + k * interval '1 s'", "v");
+    check_index("float8", "k", "v");
+    check_index("bytea", "(100000 + k)::text", "v");
+}
+
+#[test]
+fn indexes_serve_types_that_are_compared_by_a_key() {
+    check_index("numeric", "k - 9.5", "v");
+    check_index("interval", "k * interval '1 hour'", "v");
+}
+
+#[test]
+fn indexes_serve_expressions() {
+    check_index("text", "'M' || 100000 + k", "lower(v)");
+}
+
+#[test]
+fn the_first_rows_of_an_expression_include_stored_nulls_and_pass_all_conditions() {
+    let (cluster, mut session) = start();
+    let mut scanning = cluster.session();
+    must(&cluster, &mut scanning, "SET hypertide.enable_indexes = off");
+    for sql in [
+        "CREATE INDEX ON t (nullif(team, 7))",
+        "CREATE INDEX by_gone ON t (gone)",
+        "UPDATE t SET gone = id = 77",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    cluster.flush();
+    for query in [
+        "SELECT id FROM t ORDER BY nullif(team, 7) DESC, id LIMIT 20",
+        "SELECT id FROM t WHERE mail LIKE 'M12%' ORDER BY nullif(team, 7), id LIMIT 5",
+        "SELECT id FROM t WHERE id % 4000 = 0 ORDER BY code LIMIT 5",
+        "SELECT id FROM t ORDER BY gone DESC, id LIMIT 2",
+        "SELECT id FROM t WHERE gone",
+    ] {
+        let expected = must(&cluster, &mut scanning, query);
+        (0..4).for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
+        must(&cluster, &mut session, "SET hypertide.enable_plan_cache = off");
+        assert_eq!(must(&cluster, &mut session, query), expected, "{query}");
+        must(&cluster, &mut session, "RESET ALL");
+    }
+    assert!(
+        must(&cluster, &mut session, "EXPLAIN SELECT id FROM t WHERE gone")
+            .contains("Indexes: by_gone\n")
+    );
+}
+
 #[test]
 fn a_key_of_floats_has_one_zero_and_one_nan() {
     let cluster = Cluster::start(1);

@@ -7,7 +7,7 @@ use datafusion::{
     catalog::Session as _, config::ConfigOptions, datasource::source_as_provider,
     logical_expr::Expr,
 };
-use hypertide_distributed::{NullOrder, ScanIndex, ScanOrder, ScanSpec};
+use hypertide_distributed::{NullOrder, ScanIndex, ScanOrder, ScanSpec, lookup::KeyOrder};
 use hypertide_sql::{
     binder::tree::{
         ColumnId, Join, JoinKind, Limit, Relation, Scalar, ScalarKind, SortKey, SubqueryKind,
@@ -208,7 +208,8 @@ impl<'a> ProgramCompiler<'a> {
         match relation {
             Relation::Limit(limit) => self.compile_limit(limit),
             Relation::Map { input, add } => {
-                let mut pipeline = self.compile(input, limit)?;
+                let limit = limit.map(|own| limit_below(own, add));
+                let mut pipeline = self.compile(input, limit.as_ref())?;
                 add.iter()
                     .try_for_each(|(id, value)| self.add_column(&mut pipeline, *id, value))?;
                 Some(pipeline)
@@ -434,10 +435,17 @@ impl<'a> ProgramCompiler<'a> {
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
         let limit = limit.filter(|limit| remaining.is_empty() && limit.fetch.is_some());
         let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
-        let counts = limit.filter(|limit| limit.order.is_empty() || order.is_some());
-        let counts = counts.and_then(|limit| self.counts_of(limit));
-        let lookup =
+        let mut has_order = order.is_some();
+        let by_key = limit.filter(|_| !has_order).and_then(|limit| {
+            let &SortKey { ref expression, descending, nulls_first } = limit.order.first()?;
+            keys.push(self.key_of(expression, &tested)?);
+            Some(KeyOrder { key: keys.len() - 1, descending, nulls_first })
+        });
+        let mut lookup =
             TableLookup::new(table.clone(), &Vec::from_iter(read.clone()), &keys, order, self.ctx)?;
+        has_order |= by_key.is_some_and(|own| lookup.order_by(own));
+        let counts = limit.filter(|limit| limit.order.is_empty() || has_order);
+        let counts = counts.and_then(|limit| self.counts_of(limit));
         let indexed = tests.iter().filter(|test| lookup.is_indexed(test.key));
         let sizes = indexed.map(|test| match test.values.is_list() {
             true => ExpectedRows::ListedKeys,
@@ -548,6 +556,25 @@ impl JoinChoice {
 fn layout_of(scan: &TableScan) -> Vec<(ColumnId, DataType)> {
     let schema = scan.table.source.schema();
     scan.columns.iter().map(|(id, at)| (*id, schema.field(*at).data_type().clone())).collect()
+}
+
+/// Returns the order and the counts of a limit, in terms of the rows to which these columns are added.
+fn limit_below(limit: &Limit, added: &[(ColumnId, Scalar)]) -> Limit {
+    let mut order = limit.order.clone();
+    if let Some(first) = order.first_mut()
+        && let Some((_, value)) =
+            added.iter().find(|(id, _)| first.expression.kind == ScalarKind::Column(*id))
+        && added.iter().all(|(_, own)| own.kind != ScalarKind::RowSerial)
+    {
+        first.expression = value.clone();
+    }
+    Limit {
+        input: Relation::OneRow,
+        order,
+        skip: limit.skip.clone(),
+        fetch: limit.fetch.clone(),
+        ..*limit
+    }
 }
 
 /// Returns the order in which a scan finds the rows of a limit.

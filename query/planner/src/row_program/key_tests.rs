@@ -197,7 +197,7 @@ impl ProgramCompiler<'_> {
         Some(FoundTest { operand, key: self.key_of(operand, table)?, values })
     }
 
-    fn key_of(&self, operand: &Scalar, table: &TestedTable<'_>) -> Option<Expr> {
+    pub(super) fn key_of(&self, operand: &Scalar, table: &TestedTable<'_>) -> Option<Expr> {
         let expr = self.open(operand, table.columns)?.with_column_names(&table.names)?;
         as_key(comparable(expr, operand.pg_type).ok()?, table.table)
     }

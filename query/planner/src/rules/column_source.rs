@@ -3,10 +3,13 @@
 use std::{collections::BTreeSet, ptr, sync::Arc};
 
 use datafusion::{
-    common::JoinType,
+    common::{
+        JoinType,
+        tree_node::{Transformed, TransformedResult as _, TreeNode as _},
+    },
     error::Result,
     physical_expr::{
-        PhysicalExpr, ScalarFunctionExpr,
+        PhysicalExpr, PhysicalExprRef, ScalarFunctionExpr,
         expressions::{CastExpr, Column},
         utils::collect_columns,
     },
@@ -28,6 +31,9 @@ use hypertide_proto::schema;
 
 use super::{Plan, push_down::filter_and_project::can_travel, with_inputs};
 
+/// Greatest number of parts of a traced expression. Each projection can multiply them.
+const TRACED_PARTS_MAX: usize = 256;
+
 /// A column of a scan whose values a plan passes on unchanged. The plan's rows with one of these values depend on no rows of
 /// the scan that have another one.
 pub(super) struct ColumnSource<'a> {
@@ -37,6 +43,53 @@ pub(super) struct ColumnSource<'a> {
     is_cast: bool,
     /// True if the hash of these values decides which node has a row.
     places_rows: bool,
+}
+
+/// A value that a plan computes from the rows of an ordinary table, on their node.
+pub(super) struct ExpressionSource<'a> {
+    pub(super) scan: &'a ChunkScanExec,
+    /// The value and the conditions of all filters, over the output of the scan.
+    pub(super) value: PhysicalExprRef,
+    pub(super) conditions: Vec<PhysicalExprRef>,
+}
+
+/// Traces an expression over a plan of filters and projections to its scan.
+pub(super) fn expression_source<'a>(
+    expr: &PhysicalExprRef,
+    mut plan: &'a Plan,
+) -> Option<ExpressionSource<'a>> {
+    let mut all = vec![Arc::clone(expr)];
+    while let [input] = plan.children()[..] {
+        let filter = plan.downcast_ref::<FilterExec>();
+        let projection = plan.downcast_ref::<ProjectionExec>();
+        (plan.fetch().is_none()
+            && (filter.is_some() || projection.is_some() || only_moves_rows(plan)))
+        .then_some(())?;
+        let below = |column: &Column| match projection {
+            Some(own) => Some(Arc::clone(&own.expr().get(column.index())?.expr)),
+            None => {
+                let at = before_projection(column.index(), filter?.projection().as_deref())?;
+                Some(Arc::new(Column::new(column.name(), at)) as PhysicalExprRef)
+            }
+        };
+        for expr in &mut all {
+            let replace = |part: PhysicalExprRef| {
+                Ok(part
+                    .downcast_ref()
+                    .and_then(below)
+                    .map_or(Transformed::no(part), Transformed::yes))
+            };
+            *expr = Arc::clone(expr).transform_up(replace).data().ok()?;
+            let mut parts = 0..TRACED_PARTS_MAX;
+            (!expr.exists(|_| Ok(parts.next().is_none())).ok()?).then_some(())?;
+        }
+        all.splice(..0, filter.map(|own| Arc::clone(own.predicate())));
+        plan = input;
+    }
+    let scan: &ChunkScanExec = plan.downcast_ref()?;
+    let is_fit =
+        scan.spec().time.is_none() && read_columns(&all).is_disjoint(&scan.spec().unconverted);
+    is_fit.then_some(ExpressionSource { scan, value: all.pop()?, conditions: all })
 }
 
 /// Returns the source of an expression over `plan`; `None` if it is computed, or if a limit or a window lets rows with

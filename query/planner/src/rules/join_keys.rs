@@ -23,7 +23,8 @@ use hypertide_distributed::{
 
 use super::{
     JoinParts, Plan,
-    column_source::{column_source, scan_of_rows, with_changed_scan},
+    column_source::{column_source, expression_source, scan_of_rows, with_changed_scan},
+    indexed_key,
     join_parts::{JoinComparison, JoinRange},
     with_inputs,
 };
@@ -114,11 +115,25 @@ impl JoinSides<'_> {
         });
         for comparison in equal.chain(bounds) {
             let probe = Arc::clone(self.probe);
-            let Some(source) = column_source(&comparison.probe, &probe) else { continue };
+            let Some(source) = column_source(&comparison.probe, &probe) else {
+                self.connect_expression(comparison)?;
+                continue;
+            };
             let is_indexed = source.scan.spec().index_on(&source.column.name).is_some();
             if let Some(filter) = KeyFilter::new(source.column, comparison.matching, is_indexed) {
                 self.connect(vec![comparison.build], source.scan, filter)?;
             }
+        }
+        Ok(())
+    }
+
+    fn connect_expression(&mut self, comparison: JoinComparison) -> Result<()> {
+        let probe = Arc::clone(self.probe);
+        if comparison.matching == KeyMatch::Equal
+            && let Some(source) = expression_source(&comparison.probe, &probe)
+            && let Some(key) = indexed_key(&source.value, source.scan.spec())?
+        {
+            self.connect(vec![comparison.build], source.scan, KeyFilter::of_expression(key))?;
         }
         Ok(())
     }

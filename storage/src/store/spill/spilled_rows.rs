@@ -168,7 +168,7 @@ impl ColumnZone {
                     str::from_utf8(text).ok().filter(|text| text.len() <= BOUND_BYTES_MAX)?;
                 Some(Value::Text(text.to_owned()))
             }),
-            ValueKind::Float | ValueKind::Bytes => return None,
+            ValueKind::Float | ValueKind::Boolean | ValueKind::Bytes => return None,
         };
         let nulls = values.logical_null_count() as u64;
         Some(Self { name: name.to_owned(), min: min?, max: max?, nulls })

@@ -1,10 +1,11 @@
-//! Lets a scan use indexes for conditions on expressions, such as `lower(email) = 'a'`. The filter stays above it.
+//! Lets a scan use indexes for expressions, as in `lower(email) = 'a'` or `ORDER BY lower(name) LIMIT 9`. The filter or sort stays above it.
 //!
 //! A data node repeats this step, since the specification of a scan has no wire format for expressions.
 
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use bytes::Bytes;
 use datafusion::{
     common::tree_node::{Transformed, TransformedResult as _, TreeNode as _},
     error::Result,
@@ -14,15 +15,25 @@ use datafusion::{
         split_conjunction,
         utils::collect_columns,
     },
-    physical_plan::{filter::FilterExec, projection::ProjectionExec},
+    physical_plan::{filter::FilterExec, projection::ProjectionExec, sorts::sort::SortExec},
 };
-use hypertide_distributed::{ChunkScanExec, ExpressionLookup, ScanSpec};
-use hypertide_proto::{predicate::Test, schema};
+use hypertide_distributed::{
+    ChunkScanExec, ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression, ScanSpec,
+    scalar::has_values,
+};
+use hypertide_proto::{
+    predicate::{Test, Value},
+    schema,
+};
 use hypertide_sql::{functions::call::key_kernel, pg_types::pg_type::PgType};
 use hypertide_storage::IndexLookup;
 
 use super::scan_filters::test_of;
-use crate::rules::{Plan, prepare_expression, with_inputs};
+use crate::rules::{
+    Plan,
+    column_source::{expression_source, with_changed_scan},
+    prepare_expression, with_inputs,
+};
 
 /// Greatest size of an encoded expression that is indexed, in bytes.
 const DEFINITION_BYTES_MAX: usize = 16 << 10;
@@ -32,8 +43,15 @@ pub(crate) fn look_up_expressions(plan: Plan) -> Result<Plan> {
     plan.transform_up(|node| Ok(Transformed::yes(with_lookups(node)?))).data()
 }
 
-/// Adds lookups to the scan below a filter. Returns any other operator as it is.
+/// Adds lookups to the scan below a filter, or an order to that below a sort. Returns any other operator as it is.
 pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
+    if let Some(sort) = node.downcast_ref::<SortExec>()
+        && let Some((scan, order)) = find_order(sort)?
+    {
+        return with_changed_scan(&node, scan, &|spec| {
+            spec.expression_order = Some(Arc::clone(&order))
+        });
+    }
     let Some(filter) = node.downcast_ref::<FilterExec>() else { return Ok(node) };
     // It computes the expressions that a condition repeats, as BETWEEN does.
     let shared = filter.input().downcast_ref::<ProjectionExec>();
@@ -42,13 +60,15 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     let mut expression_lookups = Vec::new();
     for part in split_conjunction(filter.predicate()) {
         if let Some((operand, test)) = test_of(part, &filter.input().schema())
-            && IndexLookup::supports(&test)
+            && IndexLookup::is_selective(&test)
         {
             let whole =
                 shared.map(|own| own.projection_expr().unproject_expr(operand)).transpose()?;
             let operand = whole.as_ref().unwrap_or(operand);
             if !operand.is::<Column>() {
-                expression_lookups.extend(lookup_of(operand, test, scan.spec())?);
+                expression_lookups.extend(
+                    indexed_key(operand, scan.spec())?.map(|key| ExpressionLookup { key, test }),
+                );
             }
         }
     }
@@ -63,35 +83,81 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     with_inputs(&node, vec![input])
 }
 
-/// Returns the lookup of a test on an expression over the columns of a scan; `None` if no index serves it.
-pub(crate) fn lookup_of(
+/// Returns the order of a sort with a limit over an ordinary table. A template does not know the indexes yet.
+fn find_order(sort: &SortExec) -> Result<Option<(&ChunkScanExec, Arc<ExpressionOrder>)>> {
+    let first = sort.expr().first();
+    let found =
+        sort.fetch().and_then(|rows| Some((rows, expression_source(&first.expr, sort.input())?)));
+    let Some((rows, source)) = found else { return Ok(None) };
+    let spec = source.scan.spec();
+    let Some(key) = expression_key(&source.value, spec)?.filter(|_| spec.gives_all()) else {
+        return Ok(None);
+    };
+    let condition = |own| Ok((scan_expression(own, spec)?, Test::In(vec![Value::Bool(true)])));
+    let conditions = source.conditions.iter().map(condition).collect::<Result<_>>()?;
+    Ok(Some((
+        source.scan,
+        Arc::new(ExpressionOrder { key, options: first.options, rows, conditions }),
+    )))
+}
+
+/// Like [`expression_key`]; `None` also if no index serves it.
+pub(crate) fn indexed_key(
     operand: &PhysicalExprRef,
-    test: Test,
     spec: &ScanSpec,
-) -> Result<Option<ExpressionLookup>> {
+) -> Result<Option<Arc<ExpressionKey>>> {
+    Ok(expression_key(operand, spec)?.filter(|key| spec.index_for(key).is_some()))
+}
+
+/// Returns an expression over the output of a scan as a key; `None` if no index could serve it.
+fn expression_key(
+    operand: &PhysicalExprRef,
+    spec: &ScanSpec,
+) -> Result<Option<Arc<ExpressionKey>>> {
+    let value = over_own_columns(operand, spec)?;
+    let (data_type, is_column) = (value.data_type()?, operand.is::<Column>());
+    // A condition such as LIKE would get an index for each of its constants.
+    if value.columns.is_empty()
+        || !has_values(&data_type)
+        || (data_type == DataType::Boolean && !is_column)
+    {
+        return Ok(None);
+    }
+    let definition = if is_column { Some(Bytes::new()) } else { value.encode().ok() };
+    let Some(definition) = definition.filter(|own| own.len() <= DEFINITION_BYTES_MAX) else {
+        return Ok(None);
+    };
+    let compares_column =
+        is_column || matches!(value.columns.as_slice(), [only] if is_comparison_key(operand, only));
+    Ok(Some(Arc::new(ExpressionKey { value: prepared(value)?, definition, compares_column })))
+}
+
+/// Returns an expression over the output of a scan, ready to run.
+pub(crate) fn scan_expression(expr: &PhysicalExprRef, spec: &ScanSpec) -> Result<ScanExpression> {
+    prepared(over_own_columns(expr, spec)?)
+}
+
+fn prepared(value: ScanExpression) -> Result<ScanExpression> {
+    Ok(ScanExpression {
+        expression: prepare_expression(&value.expression, &value.schema())?.data,
+        ..value
+    })
+}
+
+fn over_own_columns(operand: &PhysicalExprRef, spec: &ScanSpec) -> Result<ScanExpression> {
     let mut positions: Vec<usize> = collect_columns(operand).iter().map(Column::index).collect();
     // The order of the scan's columns differs from query to query.
     positions.sort_by_key(|at| spec.columns.get(*at).map(schema::Column::stored_name));
     positions.dedup();
     let columns: Vec<_> =
         positions.iter().filter_map(|at| spec.columns.get(*at)).cloned().collect();
-    let index = match columns.as_slice() {
-        [only] if is_comparison_key(operand, only) => spec.index_on(&only.name),
-        _ => None,
-    };
-    let Some(index) = index.or_else(|| spec.index_on_expression(&columns)) else { return Ok(None) };
     let alone = Arc::clone(operand).transform_up(|expr| {
         let Some(column) = expr.downcast_ref::<Column>() else { return Ok(Transformed::no(expr)) };
         let at = positions.iter().position(|at| *at == column.index()).expect("it is collected");
         let name = &columns.get(at).expect("a filter reads columns of its input").name;
         Ok(Transformed::yes(Arc::new(Column::new(name, at)) as PhysicalExprRef))
     })?;
-    let definition = ExpressionLookup::encode(&alone.data, &columns)?;
-    if columns.is_empty() || definition.len() > DEFINITION_BYTES_MAX {
-        return Ok(None);
-    }
-    let expression = prepare_expression(&alone.data, &ExpressionLookup::schema_of(&columns))?.data;
-    Ok(Some(ExpressionLookup { index: index.to_owned(), columns, expression, definition, test }))
+    Ok(ScanExpression { columns, expression: alone.data })
 }
 
 /// Returns true for the key by which a column of a type such as `numeric`, `real` or `char(n)` is compared.

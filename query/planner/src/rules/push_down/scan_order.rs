@@ -150,7 +150,8 @@ fn page_start(
     })
 }
 
-/// Returns true if the store can find the first rows by a column of this type. Texts and floats gain only if they have an index, or name series.
+/// Returns true if the store can find the first rows by a column of this type. Texts, floats and times of day gain only if they have an
+/// index, or name series.
 pub(crate) fn gives_order(column_type: ColumnType, takes_all: bool) -> bool {
     use ColumnType::{
         BigInt, Date, Double, Integer, Numeric, Real, SmallInt, Text, Timestamp, TimestampTz, Uuid,
@@ -159,6 +160,6 @@ pub(crate) fn gives_order(column_type: ColumnType, takes_all: bool) -> bool {
     match column_type.without_precision() {
         SmallInt | Integer | BigInt | Numeric { .. } | Timestamp | TimestampTz | Date => true,
         Text | Varchar(_) | Uuid | Real | Double => takes_all,
-        _ => false,
+        other => takes_all && other.to_stored().is_integer(),
     }
 }

@@ -17,8 +17,8 @@ use datafusion::{
 use hypertide_distributed::{RemoteFragmentExec, Spread};
 
 use super::{
-    filter_and_project::needs_access_node, fragment_below, gathered, on_one_node, scan_hints,
-    scan_order,
+    expression_lookups::with_lookups, filter_and_project::needs_access_node, fragment_below,
+    gathered, on_one_node, scan_hints, scan_order,
 };
 
 /// Moves a sort, merge or limit into the fragment below it, as far as possible.
@@ -78,6 +78,7 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
             .with_fetch(sort.fetch())
             .with_preserve_partitioning(parts > 1),
     );
+    let sorted = with_lookups(sorted)?;
     let inner: Arc<dyn ExecutionPlan> = if parts > 1 {
         let merged = SortPreservingMergeExec::new(sort.expr().clone(), sorted);
         Arc::new(merged.with_fetch(sort.fetch()))
