@@ -192,6 +192,8 @@ fn a_lookup_reserves_its_row_only_if_that_passes_the_further_condition() {
         "UPDATE t# SET n = 7 WHERE (real >= $2 OR tag LIKE $2::text || '%') AND id = $1",
         "DELETE FROM t# WHERE id = $1 AND amount - $2 >= 0",
         "SELECT id FROM t# WHERE id = $1 AND (doc->>'n')::int = ANY (ARRAY[$2]) FOR UPDATE",
+        "SELECT id FROM t# WHERE id = $1 AND n = $2 FOR UPDATE NOWAIT",
+        "SELECT id FROM t# WHERE id = $1 AND n = $2 LIMIT 1 FOR SHARE SKIP LOCKED",
     ]
     .into_iter()
     .enumerate()
@@ -226,6 +228,27 @@ fn a_lookup_reserves_its_row_only_if_that_passes_the_further_condition() {
     }
     let sums = must(&cluster, &mut other, "SELECT sum(n), (SELECT count(*) FROM t3) FROM t0");
     assert_eq!(sums, "sum|count\n14|1\nSELECT 1\n");
+}
+
+#[test]
+fn exactly_one_of_two_locks_that_must_not_wait_gets_the_row() {
+    let cluster = Cluster::start(3);
+    let mut sessions = [0; 2].map(|_| cluster.session());
+    for (number, clause) in ["NOWAIT", "SKIP LOCKED"].repeat(6).into_iter().enumerate() {
+        // After a refusal, the next locks in a table would read first.
+        must(&cluster, &mut sessions[0], &format!("CREATE TABLE t{number} (id int PRIMARY KEY)"));
+        must(&cluster, &mut sessions[0], &format!("INSERT INTO t{number} VALUES (1)"));
+        let lock = format!("SELECT FROM t{number} WHERE id = 1 FOR UPDATE {clause}");
+        sessions.iter_mut().for_each(|own| _ = must(&cluster, own, "BEGIN"));
+        let mut outputs = std::thread::scope(|scope| {
+            let running = sessions.each_mut().map(|own| scope.spawn(|| cluster.run(own, &lock)));
+            running.map(|own| own.join().unwrap())
+        });
+        outputs.sort_by_key(|own| own.ends_with("SELECT 1\n"));
+        let refusal = if clause == "NOWAIT" { "55P03" } else { "SELECT 0" };
+        assert!(outputs[0].contains(refusal) && outputs[1].ends_with("SELECT 1\n"), "{outputs:?}");
+        sessions.iter_mut().for_each(|own| _ = must(&cluster, own, "ROLLBACK"));
+    }
 }
 
 #[test]
@@ -316,6 +339,43 @@ fn a_row_that_is_taken_by_its_primary_key_is_held_under_all_its_keys() {
         must(&cluster, &mut other, "UPDATE parent SET amount = 9 WHERE name = 'n2'");
         must(&cluster, &mut session, "COMMIT");
     }
+}
+
+#[test]
+fn a_delete_in_one_round_frees_its_other_keys_for_its_block_at_once_and_for_others_at_commit() {
+    let (cluster, mut session) = start(2);
+    let mut other = cluster.session();
+    must(&cluster, &mut other, "SET lock_timeout = 50");
+    for sql in [
+        "CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, n int)",
+        "INSERT INTO t SELECT n, 'm' || n, 0 FROM generate_series(1, 9) n",
+        "BEGIN",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for id in 1..=5 {
+        must(&cluster, &mut session, &format!("DELETE FROM t WHERE id = {id} AND n = 0"));
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().rows_taken_by_lookups, 5);
+    must(&cluster, &mut session, "INSERT INTO t VALUES (11, 'm1')");
+    must(
+        &cluster,
+        &mut session,
+        "INSERT INTO t VALUES (6, 'm2') ON CONFLICT (id) DO UPDATE SET mail = excluded.mail",
+    );
+    let rivals = [
+        "INSERT INTO t VALUES (13, 'm3') ON CONFLICT DO NOTHING",
+        "INSERT INTO t VALUES (14, 'm4') ON CONFLICT (mail) DO UPDATE SET n = 1",
+        "UPDATE t SET mail = 'm5' WHERE id = 7",
+    ];
+    for rival in rivals {
+        let output = cluster.run(&mut other, rival);
+        assert!(output.contains("55P03"), "{rival}: {output}");
+    }
+    must(&cluster, &mut session, "COMMIT");
+    rivals.iter().for_each(|sql| _ = must(&cluster, &mut cluster.session(), sql));
+    let ids = must(&cluster, &mut other, "SELECT array_agg(id ORDER BY mail) AS ids FROM t");
+    assert_eq!(ids, "ids\n{11,6,13,14,7,8,9}\nSELECT 1\n");
 }
 
 #[test]

@@ -124,9 +124,7 @@ impl RunningStatement<'_> {
             };
             let ((schema, candidates), is_locked) =
                 Box::pin(self.lock_beside(writer, query, reading)).await?;
-            let mut choices = self.choose_rows(writer, query, &candidates, needed).await?;
-            let tables = choices.iter_mut().filter_map(|choice| choice.places.as_mut()).flatten();
-            tables.for_each(|table| table.is_locked = is_locked);
+            let choices = self.choose_rows(writer, query, &candidates, needed, is_locked).await?;
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
             match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)
             {
@@ -156,12 +154,16 @@ impl RunningStatement<'_> {
     ) -> Result<(T, bool), Error> {
         let key = self.programs.and_then(|own| own.locked_key.as_ref());
         let is_plain = matches!(query.plain_counts(self.values), Some([None, None | Some(1..)]));
-        let (Some(key), [locked @ LockedTable { policy: WaitPolicy::Wait, .. }], true) =
+        let (Some(key), [locked], true) =
             (key, query.tables.as_slice(), is_plain && writer.is_in_block())
         else {
             return Ok((reading.await?.1, false));
         };
         let table = Arc::new(find_lockable(self.frame, &locked.table)?);
+        // A parent may be skipped for an open child, and must then stay free.
+        if locked.policy == WaitPolicy::Skip && table.is_referenced() {
+            return Ok((reading.await?.1, false));
+        }
         let change = TableChange::new(self.frame, table, self.values);
         let role = TombstoneRole::Lock(locked.strength);
         let (rows, chunk) = read_and_take(&change, writer, key, role, reading).await?;
@@ -227,6 +229,7 @@ impl RunningStatement<'_> {
         query: &LockingQuery,
         candidates: &KeptRows,
         mut needed: usize,
+        is_locked: bool,
     ) -> Result<Vec<RowChoice>, Error> {
         let frame = self.frame;
         let most = match writer.has_many_tombstones() {
@@ -242,9 +245,10 @@ impl RunningStatement<'_> {
         {
             let count = rows.num_rows();
             let mut tables = find_places(frame, query, &rows).await?;
+            tables.iter_mut().for_each(|table| table.is_locked = is_locked);
             let locks_chunks = are_many && claim_chunks(frame, writer, &tables).await?;
             let search = FreeRowSearch { frame, tables: &tables };
-            let chosen = match locks_chunks {
+            let chosen = match locks_chunks || is_locked {
                 true => (0..).take(count.min(needed)).collect(),
                 false => search.claim_rows(writer, count, needed).await?,
             };

@@ -51,7 +51,7 @@ impl Keyed<'_> {
             || may_have_new_key(frame, table)
             || keys.lookups().is_none()
             || (assigns_key && !writer.may_assume_same_keys(table))
-            || !may_take_by_key(table, writer, TombstoneRole::NoKeyChange)
+            || !may_take_by_key(table, writer)
         {
             return Ok(None);
         }

@@ -2,7 +2,7 @@
 //!
 //! - The statement must not hold a row that it spares. So the replica that reads the row also tests any further condition.
 //! - Only the primary key is reserved. That excludes all others who want the row, since they reserve at least this key. Whoever
-//!   inserts another of its unique keys finds the row and waits for it. A DELETE frees these keys, so it needs a table without them.
+//!   inserts another of its unique keys finds the row and waits for it. So these keys stay taken until a DELETE has committed.
 
 use std::sync::Arc;
 
@@ -107,7 +107,7 @@ async fn predict_tombstone(
         FurtherCondition::ForDataNode(_) => writer.may_assume_passing_row(table),
         FurtherCondition::ForAccessNode => false,
     };
-    if !may_want_row || *is_changed_already || !may_take_by_key(table, writer, role) {
+    if !may_want_row || *is_changed_already || !may_take_by_key(table, writer) {
         return Ok(None);
     }
     let Some(key) = compute_key(table, key, &frame.execution(values)).await else {
@@ -118,9 +118,8 @@ async fn predict_tombstone(
 }
 
 /// Counts a write, and returns true if it may reserve rows by their primary key alone.
-pub(crate) fn may_take_by_key(table: &Table, writer: &Writer, role: TombstoneRole) -> bool {
-    (role != TombstoneRole::Change || place_columns(table) == key_positions(table))
-        && !table.columns.keys.iter().any(|own| own.nulls_not_distinct)
+pub(crate) fn may_take_by_key(table: &Table, writer: &Writer) -> bool {
+    !table.columns.keys.iter().any(|own| own.nulls_not_distinct)
         && writer.may_assume_free_row(table)
 }
 

@@ -64,19 +64,15 @@ fn reserve_row((form, (time, device)): ModelStatement, omitted: Option<ScopeRule
 
 /// Returns a replica at which the first transaction has reached a stage.
 fn hold_rows(
-    held: [ModelStatement; 2],
+    held: impl IntoIterator<Item = Tombstone>,
     stage: HolderStage,
     omitted: Option<ScopeRule>,
 ) -> Replicas {
     let now = Instant::now();
     let txn = owner(1).txn;
     let mut node = Replicas::default();
-    for (number, statement) in (0..).zip(held) {
-        let part = build_part(
-            PartKey { txn, chunk: CHUNK, number },
-            Epoch(0),
-            reserve_row(statement, omitted),
-        );
+    for (number, tombstone) in (0..).zip(held) {
+        let part = build_part(PartKey { txn, chunk: CHUNK, number }, Epoch(0), tombstone);
         deliver_part(&mut node, part, Csn(0), now).expect("it is alone");
     }
     if stage != HolderStage::Pending {
@@ -102,7 +98,7 @@ fn find_violations(omitted: Option<ScopeRule>) -> Vec<&'static str> {
     let mut violated = BTreeSet::new();
     for held in all.iter().flat_map(|one| all.iter().map(move |other| [*one, *other])) {
         for stage in [HolderStage::Pending, HolderStage::Committed, HolderStage::Copied] {
-            let node = hold_rows(held, stage, omitted);
+            let node = hold_rows(held.map(|own| reserve_row(own, omitted)), stage, omitted);
             for &(form, row) in &all {
                 let key = PartKey { txn: owner(2).txn, chunk: CHUNK, number: 0 };
                 let part = build_part(key, Epoch(0), reserve_row((form, row), omitted));
@@ -140,5 +136,32 @@ fn each_rule_of_scopes_is_needed() {
         (ScopeRule::CopyHasScopes, &["exclusion", "independence"][..]),
     ] {
         assert_eq!(find_violations(Some(rule)), properties, "{rule:?}");
+    }
+}
+
+/// Returns true if a second statement on a row with two keys meets the first. Each asks for some of their places.
+fn meets_holder(held: &[u64], wanted: &[u64], stage: HolderStage) -> bool {
+    let reserve = |places: &[u64]| Tombstone::reserving(Csn(0), Some(places.to_vec()));
+    let part = build_part(
+        PartKey { txn: owner(2).txn, chunk: CHUNK, number: 0 },
+        Epoch(0),
+        reserve(wanted),
+    );
+    hold_rows([reserve(held)], stage, None)
+        .check_reservation(&part, Csn(0), Instant::now())
+        .is_err()
+}
+
+#[test]
+fn only_one_key_of_a_row_can_stand_for_all() {
+    let (primary, other, all): (&[u64], &[u64], &[u64]) = (&[1], &[2], &[1, 2]);
+    for stage in [HolderStage::Pending, HolderStage::Committed, HolderStage::Copied] {
+        for held in [primary, all] {
+            assert!(meets_holder(held, primary, stage) && meets_holder(held, all, stage));
+        }
+        assert!(
+            !meets_holder(primary, other, stage),
+            "whoever names the other key must read the row first"
+        );
     }
 }
