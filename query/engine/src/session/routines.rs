@@ -15,6 +15,7 @@ pub(crate) mod plan_link;
 pub(crate) mod routine_scope;
 pub(crate) mod row_demand;
 pub(crate) mod simple_expression;
+pub(crate) mod transition_table;
 pub(crate) mod value;
 pub(crate) mod variable_types;
 

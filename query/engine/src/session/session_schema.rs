@@ -60,6 +60,7 @@ use super::{
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     routine_bodies::QueryBodies,
     routine_code::RoutineCode,
+    routines::transition_table::transition_domains,
     row_security::affected_by_policies,
     sequences,
     statement_cache::function_slots::SlotSource,
@@ -295,11 +296,14 @@ impl Schema for SessionSchema<'_> {
 
     fn column_domains(&self, schema: &str, name: &str) -> Vec<Option<PgType>> {
         let catalog = &self.frame.snapshot.defining().catalog;
-        catalog
-            .domains()
-            .next()
-            .and_then(|_| catalog.relation_named(schema, name))
-            .map_or_else(Vec::new, column_domains)
+        if catalog.domains().next().is_none() {
+            return Vec::new();
+        }
+        if let ("", Some(rows)) = (schema, self.frame.computed_table(name)) {
+            return transition_domains(&rows);
+        }
+        let of_chunk = || Some(Relation::Table(ChunkRelation::named(catalog, schema, name)?.table));
+        catalog.relation_named(schema, name).or_else(of_chunk).map_or_else(Vec::new, column_domains)
     }
 
     fn enum_definition(&self, pg_type: PgType) -> Option<EnumDefinition> {

@@ -13,7 +13,7 @@ pub(crate) use explain::explain_schema;
 use hypertide_planner::query_plan::QueryPlan;
 use hypertide_runtime::Error;
 use hypertide_sql::parser::{
-    explained_change, table_name,
+    Statement, explained_change, table_name,
     tree_walk::{WalkStep, walk, walk_relations},
     unsupported_statement,
 };
@@ -54,6 +54,21 @@ pub(crate) async fn run(
     Box::pin(run_planned(session, ast, prepared, values, true)).await
 }
 
+/// Starts the query within another statement, whose text is its key in the cache. It must call no administrative function.
+pub(crate) async fn start_within(
+    session: &mut Session,
+    ast: &Ast,
+    outer: &Prepared,
+) -> Result<SendableRecordBatchStream, Error> {
+    check(ast)?;
+    let query =
+        &Prepared { statement: Arc::new(Statement::Query(Box::new(ast.clone()))), ..outer.clone() };
+    match cached_execution::run(session, query, &[]).await? {
+        Some(rows) => Ok(rows),
+        None => Box::pin(run_plain(session, ast, query, Vec::new(), true)).await,
+    }
+}
+
 /// Plans and starts a query. Only one that `may_repeat` starts again at a later snapshot.
 async fn run_planned(
     session: &mut Session,
@@ -75,7 +90,7 @@ async fn run_planned(
     let mut query = written.clone();
     let calls = call::take(&mut query)?;
     if calls.is_empty() && explain.is_none() {
-        return run_plain(session, ast, prepared, values, may_repeat).await;
+        return Ok(reply(prepared, run_plain(session, ast, prepared, values, may_repeat).await?));
     }
     // A local setting lasts for the rest of the statement.
     let sets_config = !calls.is_empty() && calls.iter().all(TakenCalls::only_sets_config);
@@ -176,24 +191,21 @@ async fn run_plain(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
     may_repeat: bool,
-) -> Result<Reply, Error> {
+) -> Result<SendableRecordBatchStream, Error> {
     let hit = session.admit_statement(prepared, ast, &values).await;
     let query = &QuerySource { ast, values: &values, hit };
     if !may_repeat || session.repeats_reads() {
         let frame = session.frame().await?;
         let plan = query.plan(&frame).await?;
-        return Ok(reply(prepared, start_query(session, &frame, &plan).await?));
+        return start_query(session, &frame, &plan).await;
     }
     let (frame, plan) = plan_beside_barrier(session, query).await?;
     if frame.link.has_calls() {
-        return Ok(reply(prepared, Box::pin(run_calling(session, frame, plan, query)).await?));
+        return Box::pin(run_calling(session, frame, plan, query)).await;
     }
     let stream = plan.execute(&frame.ctx).await?;
-    Ok(reply(
-        prepared,
-        StaleSnapshotRetry::new(session, &frame, Arc::clone(&prepared.statement), values)
-            .guard(stream),
-    ))
+    Ok(StaleSnapshotRetry::new(session, &frame, Arc::clone(&prepared.statement), values)
+        .guard(stream))
 }
 
 /// Starts a query that calls routines. If it is a transaction of its own and loses a conflict at its commit, it runs again.

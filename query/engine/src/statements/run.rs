@@ -127,7 +127,7 @@ pub(crate) async fn run(
             return Box::pin(change::run(session, &change.tree, prepared, values)).await;
         }
         Statement::CopyFrom(copy) => return Box::pin(copy::from::begin(session, copy, sql)).await,
-        Statement::CopyTo(copy) => return Box::pin(copy::to::run(session, copy)).await,
+        Statement::CopyTo(copy) => return Box::pin(copy::to::run(session, copy, prepared)).await,
         Statement::Call(function) if !is_administrative(&function.name) => {
             return Box::pin(query::user_call::run(session, function, prepared, &values)).await;
         }

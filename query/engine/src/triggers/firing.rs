@@ -12,10 +12,7 @@ use arrow::{
     array::{BooleanArray, RecordBatch},
     compute::{concat_batches, filter_record_batch},
 };
-use datafusion::{
-    datasource::MemTable,
-    execution::memory_pool::{MemoryConsumer, MemoryReservation},
-};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Relation, Table, Trigger};
 use hypertide_proto::{schema::Column, trigger::TriggerEvent};
@@ -34,7 +31,7 @@ use crate::{
     dml::row_rules::warn_of_replaced_values,
     session::{
         Frame,
-        routines::{lock, value::size_of_values},
+        routines::{lock, transition_table::transition_table, value::size_of_values},
     },
 };
 
@@ -199,16 +196,11 @@ impl TableTriggers {
                 [(&trigger.clauses.old_table, true), (&trigger.clauses.new_table, false)]
             {
                 let Some(name) = name else { continue };
-                let columns = self.table.columns.to_arrow();
-                let rows = changes.iter().map(|rows| {
-                    let rows = if is_old { &rows.old } else { &rows.new };
-                    RecordBatch::try_new(Arc::clone(&columns), rows.columns().to_vec())
-                });
-                let rows = vec![rows.collect::<Result<_, _>>()?];
+                let rows = changes.iter().map(|rows| if is_old { &rows.old } else { &rows.new });
                 trigger
                     .facts
                     .transition_tables
-                    .push((name.clone(), Arc::new(MemTable::try_new(columns, rows)?)));
+                    .push((name.clone(), transition_table(&self.table, rows)?));
             }
         }
         Ok(())

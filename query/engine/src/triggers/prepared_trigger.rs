@@ -7,7 +7,6 @@ use arrow::{
     compute::{cast, interleave},
     datatypes::DataType,
 };
-use datafusion::datasource::MemTable;
 use hypertide_meta::catalog::{Routine, Table, Trigger};
 use hypertide_planner::catalog_function::state_use::SharedState;
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
@@ -31,7 +30,7 @@ use crate::{
     routines::{TriggerFacts, effects::name_reach},
     session::{
         Frame, compiled::trigger_value::TriggerValue, plan_query::in_column_type,
-        routine_code::RoutineCode,
+        routine_code::RoutineCode, routines::transition_table::transition_table,
     },
 };
 
@@ -164,8 +163,9 @@ impl PreparedTrigger {
         };
         let rows = if insert.reads_old { &rows.old } else { &rows.new };
         let mut facts = self.facts.clone();
-        let table = MemTable::try_new(rows.schema(), vec![vec![rows.clone()]])?;
-        facts.transition_tables.push((ROWS.to_owned(), Arc::new(table)));
+        facts
+            .transition_tables
+            .push((ROWS.to_owned(), transition_table(&self.facts.table, [rows])?));
         let loan = WriterLoan::new(session, writer).await?;
         let called = Box::pin(loan.session.call_trigger(&insert.code, &facts, None, None)).await;
         called.map(|_| true).map_err(|error| insert.as_written(error))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
+use datafusion::execution::SendableRecordBatchStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
@@ -22,7 +23,7 @@ use sqlparser::ast::{Expr, Ident, ObjectName, SelectItem, SetExpr, Statement as 
 
 use super::{copied_columns, parquet_format::encode_parquet};
 use crate::{
-    CopyLines, CopyOut, Reply, Session,
+    CopyLines, CopyOut, Prepared, Reply, Session,
     admin::call,
     routines::plan_calls::start_query,
     session::{Frame, plan_query, resolve_table::find},
@@ -30,19 +31,16 @@ use crate::{
 };
 
 /// Runs COPY … TO STDOUT.
-pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Error> {
-    let frame = session.frame().await?;
-    let ast = match &copy.source {
-        Source::Query(query) => Ast::Query(query.clone()),
-        Source::Table(name, columns) => of_table(session, &frame, name, columns)?,
-    };
-    query::check(&ast)?;
-    let plan = plan_query::plan_query(&frame, &ast, &[]).await?;
-    let rows = start_query(session, &frame, &plan).await?;
-    let query = Arc::new(Statement::Query(Box::new(ast)));
-    let rows = match session.repeats_reads() {
-        true => rows,
-        false => StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows),
+pub(crate) async fn run(
+    session: &mut Session,
+    copy: &Copy,
+    prepared: &Prepared,
+) -> Result<Reply, Error> {
+    let rows = match &copy.source {
+        Source::Query(own) => {
+            query::start_within(session, &Ast::Query(own.clone()), prepared).await?
+        }
+        Source::Table(name, columns) => read_table(session, name, columns).await?,
     };
     let schema = rows.schema();
     let columns = schema.fields().len();
@@ -81,6 +79,23 @@ fn convert_lines(lines: CopyLines, encoding: TextEncoding) -> Result<CopyLines, 
         converted.ends.push(converted.text.len());
     }
     Ok(converted)
+}
+
+/// Reads a table at the snapshot that has named its columns.
+async fn read_table(
+    session: &mut Session,
+    name: &ObjectName,
+    columns: &[String],
+) -> Result<SendableRecordBatchStream, Error> {
+    let frame = session.frame().await?;
+    let ast = of_table(session, &frame, name, columns)?;
+    let plan = plan_query::plan_query(&frame, &ast, &[]).await?;
+    let rows = start_query(session, &frame, &plan).await?;
+    let query = Arc::new(Statement::Query(Box::new(ast)));
+    Ok(match session.repeats_reads() {
+        true => rows,
+        false => StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows),
+    })
 }
 
 /// Builds the query that reads the columns of a table.

@@ -1,6 +1,8 @@
 //! Tests that compiled statements read the transition tables, system tables, sequences and chunks of each execution.
 
-use super::TwinSessions;
+use hypertide_sql::parser::copy::Source;
+
+use super::{Ast, Statement, TwinSessions};
 
 const TRIGGERS: [&str; 9] = [
     "CREATE TABLE a (id int, v int)",
@@ -85,4 +87,38 @@ fn a_cursor_has_the_literals_of_its_declaration() {
         assert_eq!(twins.both("FETCH c"), format!("v\n{value}\nFETCH 1\n"));
         twins.both("COMMIT");
     }
+}
+
+#[test]
+fn the_query_of_copy_is_cached_and_has_the_literals_of_each_text() {
+    let mut twins = TwinSessions::start();
+    let copy =
+        |value| format!("COPY (SELECT v, host FROM m WHERE v = {value}) TO STDOUT (DELIMITER ';')");
+    for value in 1..5 {
+        assert!(twins.both(&copy(value)).contains(&format!("{value};h{value}\n")));
+    }
+    let mut prepared = twins.cached.parse_whole(&copy(5)).unwrap();
+    let Statement::CopyTo(whole) = &*prepared.statement else { panic!() };
+    let Source::Query(query) = whole.source.clone() else { panic!() };
+    prepared.statement = Statement::Query(Box::new(Ast::Query(query))).into();
+    assert!(twins.cached.cached_statement(&prepared).is_some());
+}
+
+#[test]
+fn transition_tables_and_chunks_have_the_domains_of_their_table() {
+    let mut twins = TwinSessions::empty();
+    twins.change("CREATE DOMAIN level AS int");
+    twins.change("CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE '%', (SELECT pg_typeof(v) FROM fresh); RETURN NULL; END $$");
+    for (table, name) in [("a", "level"), ("b", "integer")] {
+        twins.change(&format!("CREATE TABLE {table} (v {name})"));
+        twins.change(&format!("CREATE TRIGGER tell AFTER INSERT ON {table} REFERENCING NEW TABLE AS fresh EXECUTE FUNCTION tell()"));
+    }
+    assert!(twins.repeat("INSERT INTO a VALUES (1)").contains(": level\n"));
+    assert!(twins.repeat("INSERT INTO b VALUES (1)").contains(": integer\n"));
+    twins.change("CREATE TABLE m (time timestamptz NOT NULL, v level)");
+    twins.change("SELECT create_hypertable('m', 'time')");
+    twins.change("INSERT INTO m VALUES (now(), 1)");
+    let names = twins.both("SELECT show_chunks('m')");
+    let sql = format!("SELECT pg_typeof(v) FROM {}", names.lines().nth(1).unwrap());
+    assert_eq!(twins.repeat(&sql), "pg_typeof\nlevel\nSELECT 1\n");
 }
