@@ -48,7 +48,7 @@ use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::ConflictUpdate;
 use hypertide_storage::Tombstone;
 use hypertide_write::{deliver::contended, row_checks::check_rows, writer::Writer};
-use key_holders::{await_key_holders, find_visible};
+use key_holders::{await_key_holders, find_newest, find_visible};
 pub(crate) use key_search::{existing, warn_of_changed_keys};
 pub(crate) use table_keys::TableKeys;
 use table_keys::{Values, identifying_positions};
@@ -518,32 +518,41 @@ pub(crate) fn sets_key(table: &Table, assigned: &[usize]) -> bool {
 
 /// Refuses rows whose keys already exist, or that have equal keys. `gone` are the rows that they replace, `beside`
 /// other rows that are written with them.
+///
+/// In REPEATABLE READ, a key may have become free after the snapshot. It then returns the frame that has seen this.
 pub(crate) async fn check_free(
     frame: &Frame,
     table: &Arc<Table>,
     writer: &mut Writer,
     (gone, beside): (&[RecordBatch], &RecordBatch),
     rows: &RecordBatch,
-) -> Result<(), Error> {
+) -> Result<Option<Box<Frame>>, Error> {
     let keys = &TableKeys::new(frame, table).await?;
-    let there = find_visible(frame, keys, writer, rows).await?;
-    for key in &table.columns.keys {
-        let mut taken: HashSet<Box<[u8]>> =
-            keys.values_of(key, &there)?.into_iter().flatten().collect();
-        for gone in gone {
-            for value in keys.values_of(key, gone)?.into_iter().flatten() {
-                taken.remove(&value);
+    let find_duplicate = |there: &RecordBatch| -> Result<Option<Error>, Error> {
+        for key in &table.columns.keys {
+            let mut taken: HashSet<Box<[u8]>> =
+                keys.values_of(key, there)?.into_iter().flatten().collect();
+            for gone in gone {
+                for value in keys.values_of(key, gone)?.into_iter().flatten() {
+                    taken.remove(&value);
+                }
+            }
+            taken.extend(keys.values_of(key, beside)?.into_iter().flatten());
+            for (row, value) in keys.values_of(key, rows)?.into_iter().enumerate() {
+                if value.is_some_and(|value| !taken.insert(value)) {
+                    return keys.duplicate(frame, key, &rows.slice(row, 1)).map(Some);
+                }
             }
         }
-        taken.extend(keys.values_of(key, beside)?.into_iter().flatten());
-        for (row, value) in keys.values_of(key, rows)?.into_iter().enumerate() {
-            if value.is_some_and(|value| !taken.insert(value)) {
-                Box::pin(await_key_holders(frame, table, writer, &there, rows)).await?;
-                return Err(keys.duplicate(frame, key, &rows.slice(row, 1))?);
-            }
-        }
+        Ok(None)
+    };
+    let seen = find_visible(frame, keys, writer, rows).await?;
+    let Some(duplicate) = find_duplicate(&seen)? else { return Ok(None) };
+    if !Box::pin(await_key_holders(frame, table, writer, &seen, rows)).await? {
+        return Err(duplicate);
     }
-    Ok(())
+    let (present, newest) = Box::pin(find_newest(frame, keys, writer, rows)).await?;
+    find_duplicate(&present)?.map_or(Ok(Some(newest)), Err)
 }
 
 /// Builds tombstones that reserve the places of rows that are about to be written.

@@ -379,6 +379,32 @@ fn a_delete_in_one_round_frees_its_other_keys_for_its_block_at_once_and_for_othe
 }
 
 #[test]
+fn an_update_in_repeatable_read_takes_a_key_only_if_that_has_become_free() {
+    let (cluster, mut session) = start(2);
+    let mut other = cluster.session();
+    must(&cluster, &mut other, "CREATE TABLE t (id int PRIMARY KEY, tag int UNIQUE, n int)");
+    for (rival, answer) in [
+        ("DELETE FROM t WHERE tag = 10", "UPDATE 1"),
+        ("BEGIN; DELETE FROM t WHERE id = 1; COMMIT", "UPDATE 1"),
+        ("UPDATE t SET tag = 11 WHERE id = 1", "UPDATE 1"),
+        ("UPDATE t SET n = 1 WHERE id = 1", "23505"),
+        ("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (3, 10)", "23505"),
+        ("DELETE FROM t", "40001"),
+    ] {
+        must(&cluster, &mut other, "DELETE FROM t");
+        must(&cluster, &mut other, "INSERT INTO t VALUES (1, 10), (2, 20)");
+        must(&cluster, &mut session, "BEGIN ISOLATION LEVEL REPEATABLE READ");
+        must(&cluster, &mut session, "TABLE t");
+        rival.split("; ").for_each(|sql| _ = must(&cluster, &mut other, sql));
+        let output = cluster.run(&mut session, "UPDATE t SET tag = 10 WHERE id = 2");
+        assert!(output.contains(answer), "{rival}: {output}");
+        must(&cluster, &mut session, "COMMIT");
+        let holders = must(&cluster, &mut other, "SELECT FROM t WHERE tag = 10");
+        assert!(holders.ends_with(if answer == "40001" { " 0\n" } else { " 1\n" }), "{rival}");
+    }
+}
+
+#[test]
 fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
     let (cluster, mut first) = start(2);
     let mut second = cluster.session();

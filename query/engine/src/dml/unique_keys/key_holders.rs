@@ -84,7 +84,7 @@ pub(super) async fn await_key_holders(
 }
 
 /// Returns the rows that have one of the keys now, and the frame that has read them.
-async fn find_newest(
+pub(super) async fn find_newest(
     frame: &Frame,
     keys: &TableKeys<'_>,
     writer: &mut Writer,

@@ -155,7 +155,9 @@ impl<'a> BulkChange<'a> {
             if checks_keys {
                 // The transaction sees neither the old rows any more, nor the later batches yet.
                 check_rows(table, &rows)?;
-                check_free(frame, table, writer, (&[], &rows.slice(0, 0)), &rows).await?;
+                let newest =
+                    check_free(frame, table, writer, (&[], &rows.slice(0, 0)), &rows).await?;
+                let frame = newest.as_deref().unwrap_or(frame);
                 places = free_places(frame, table, writer, (&rows, deadline)).await?;
             }
             writer.replace(table, places, &[rows], deadline).await?;

@@ -105,7 +105,9 @@ impl<'a> RowReplacement<'a> {
             check_rows(table, &new)?;
             let none = RecordBatch::new_empty(new.schema());
             let gone = whole_rows(table.columns.columns.len(), &old.batches)?;
-            unique_keys::check_free(frame, table, writer, (&gone, &none), &new).await?;
+            let newest =
+                unique_keys::check_free(frame, table, writer, (&gone, &none), &new).await?;
+            let frame = newest.as_deref().unwrap_or(frame);
             let rows = (&new, *deadline);
             tombstones.extend(unique_keys::free_places(frame, table, writer, rows).await?);
         }
