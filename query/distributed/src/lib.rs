@@ -58,11 +58,11 @@ pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{LocalRules, RemoteFragmentExec, Spread};
 pub use run_aggregate::{RunAggregateExec, takes_first_row};
 pub use scan::{
-    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionKey, ExpressionLookup,
-    ExpressionOrder, FROZEN_VERSION, FrozenScan, JoinKeysExec, KeyFilter, KeyMatch, NearestRows,
-    NullOrder, PageStart, ScanExpression, ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec,
-    ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets, bind, count_rows,
-    fixes_value, partition_scans, scanned_field,
+    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, EncodedLookup, ExpressionKey,
+    ExpressionLookup, ExpressionOrder, FROZEN_VERSION, FrozenScan, JoinKeysExec, KeyFilter,
+    KeyMatch, NearestRows, NullOrder, PageStart, ScanExpression, ScanIndex, ScanOrder, ScanPlan,
+    ScanRows, ScanSpec, ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets,
+    bind, count_rows, fixes_value, partition_scans, scanned_field,
 };
 pub use series_index::{SeriesIndex, as_integers, is_countable};
 pub use snapshot::Snapshot;

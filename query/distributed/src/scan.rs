@@ -30,7 +30,9 @@ pub use frozen_scan::{FROZEN_VERSION, FrozenScan};
 pub use key_filter::{JoinKeysExec, KeyFilter, KeyMatch};
 pub use scan_index::{
     ScanIndex,
-    scan_expression::{ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression},
+    scan_expression::{
+        EncodedLookup, ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression,
+    },
 };
 pub use scan_reader::{Binding, ScanTotals};
 pub use scan_spec::{

@@ -57,7 +57,9 @@ pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{
     aggregate::aggregate_in_one_step,
-    expression_lookups::{indexed_key, look_up_expressions, scan_expression},
+    expression_lookups::{
+        decode_joined_lookups, indexed_key, look_up_expressions, scan_expression,
+    },
     has_exchange,
     scan_order::gives_order,
     text_filters::filter_texts_in_scans,

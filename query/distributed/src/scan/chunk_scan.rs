@@ -139,7 +139,9 @@ impl ChunkScanExec {
     /// Returns the specification for a data node: restricted to its own chunks among these, and with the keys of joins.
     pub(crate) fn spec_for_node(&self, chunks: &[ScanChunk]) -> ScanSpec {
         let mut own: BTreeSet<_> = self.spec.chunks.iter().map(|chunk| chunk.id).collect();
-        self.spec.of_chunks(chunks.iter().filter(|chunk| own.remove(&chunk.id))).with_known_keys()
+        let spec = self.spec.of_chunks(chunks.iter().filter(|chunk| own.remove(&chunk.id)));
+        let joined_lookups = spec.key_filters.iter().flat_map(KeyFilter::encode_lookups).collect();
+        ScanSpec { joined_lookups, ..spec.with_known_keys() }
     }
 
     /// Returns the scan with a specification that has the same columns, and whose conditions fix the same ones.

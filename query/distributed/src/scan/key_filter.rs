@@ -32,7 +32,7 @@ use tokio::sync::SetOnce;
 
 use super::series_ranges::{RangeCollector, SeriesRanges};
 use crate::{
-    ExpressionKey, NearestRows, is_countable,
+    EncodedLookup, ExpressionKey, NearestRows, is_countable,
     run_aggregate::evaluate,
     scalar::{has_values, value_of},
 };
@@ -93,7 +93,7 @@ impl KeyFilter {
         })
     }
 
-    /// Creates a filter by equal values of an expression. The join and the scan must run on the same node.
+    /// Creates a filter by equal values of an expression.
     pub fn of_expression(key: Arc<ExpressionKey>) -> Self {
         let names: Vec<_> = key.value.columns.iter().map(|own| own.name.as_str()).collect();
         let prefix = if key.compares_column { "" } else { "an expression of " };
@@ -123,6 +123,18 @@ impl KeyFilter {
         let fits =
             keys.iter().copied().all(compares_alike) && is_countable(&time.column_type.to_arrow());
         fits.then_some(Self { blank: Some(blank), ..Self::new(time, KeyMatch::AtMost, false)? })
+    }
+
+    /// Returns the conditions on an expression, for a scan on another node.
+    pub(super) fn encode_lookups(&self) -> impl Iterator<Item = EncodedLookup> {
+        self.tests().iter().filter_map(|test| {
+            let key = self.expression.as_ref().filter(|key| key.is_computed())?;
+            Some(EncodedLookup {
+                columns: key.value.columns.clone(),
+                definition: key.definition.to_vec(),
+                test: test.clone(),
+            })
+        })
     }
 
     pub(super) fn selects_nearest(&self) -> bool {
@@ -300,9 +312,11 @@ impl KeyCollector {
     }
 
     fn tests(&self) -> Vec<Test> {
-        let mut keys: Vec<&ScalarValue> = self.seen.iter().filter(|key| !key.is_null()).collect();
-        keys.sort_by(|one, other| one.partial_cmp(other).expect("keys have one type"));
-        let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
+        let keys = self.seen.iter().filter(|key| !key.is_null());
+        let mut values: Option<Vec<_>> = keys.map(value_of).collect();
+        if let Some(all) = &mut values {
+            all.sort_by(|one, other| one.compare(other).expect("keys have one type"));
+        }
         match (values.as_deref(), self.filter.matching) {
             (None, _) => Vec::new(),
             // A range would rarely exclude rows, but need an index of its own.

@@ -19,8 +19,8 @@ use hypertide_storage::{Asked, Latest, LatestBy, RowsSince, SampleShares, with_w
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ExpressionLookup, ExpressionOrder, KeyFilter, ScanIndex, TextCondition, TopBuckets,
-    series_ranges::SeriesRanges,
+    EncodedLookup, ExpressionLookup, ExpressionOrder, KeyFilter, ScanIndex, TextCondition,
+    TopBuckets, series_ranges::SeriesRanges,
 };
 use crate::route::ScanChunk;
 
@@ -145,6 +145,8 @@ pub struct ScanSpec {
     /// The same for the sort above, unless `order` describes it.
     #[serde(skip)]
     pub expression_order: Option<Arc<ExpressionOrder>>,
+    /// Further lookups, by the keys of joins on the access node.
+    pub joined_lookups: Vec<EncodedLookup>,
     /// For an aggregate of which only the groups of the first or last time buckets are needed.
     pub buckets: Option<TopBuckets>,
     /// Order in which rows are needed, so that the scan can stop before it has read all.
@@ -499,7 +501,10 @@ impl fmt::Display for ScanSpec {
 }
 
 /// Encodes columns for a data node. Fields have no names here, so only the last one of a column can be optional.
-fn without_domains<S: serde::Serializer>(columns: &[Column], out: S) -> Result<S::Ok, S::Error> {
+pub(super) fn without_domains<S: serde::Serializer>(
+    columns: &[Column],
+    out: S,
+) -> Result<S::Ok, S::Error> {
     out.collect_seq(columns.iter().map(|column| match column.domain {
         Some(_) => Cow::Owned(Column { domain: None, ..column.clone() }),
         None => Cow::Borrowed(column),

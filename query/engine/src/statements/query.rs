@@ -57,12 +57,12 @@ pub(crate) async fn run(
 /// Starts the query within another statement, whose text is its key in the cache. It must call no administrative function.
 pub(crate) async fn start_within(
     session: &mut Session,
-    ast: &Ast,
+    ast: Ast,
     outer: &Prepared,
 ) -> Result<SendableRecordBatchStream, Error> {
-    check(ast)?;
-    let query =
-        &Prepared { statement: Arc::new(Statement::Query(Box::new(ast.clone()))), ..outer.clone() };
+    check(&ast)?;
+    let query = &Prepared { statement: Arc::new(Statement::Query(Box::new(ast))), ..outer.clone() };
+    let Statement::Query(ast) = &*query.statement else { unreachable!("it was just made") };
     match cached_execution::run(session, query, &[]).await? {
         Some(rows) => Ok(rows),
         None => Box::pin(run_plain(session, ast, query, Vec::new(), true)).await,

@@ -55,6 +55,14 @@ fn plans_name_their_indexes_and_read_only_the_blocks_with_rows() {
         ("SELECT * FROM t WHERE id = ANY (ARRAY[9, 10])", "t_pkey", 1),
         ("SELECT id FROM t WHERE lower(mail) = 'm77' AND NOT gone", "by_mail", 1),
         ("SELECT count(*) FROM t WHERE lower(mail) IN ('m77', 'none')", "by_mail", 1),
+        ("SELECT * FROM t WHERE id = ANY (ARRAY[9, NULL]::bigint[])", "t_pkey", 1),
+        ("SELECT * FROM t WHERE id IN (9, 5000000000)", "t_pkey", 1),
+        ("SELECT * FROM t WHERE id IS NOT DISTINCT FROM 9", "t_pkey", 1),
+        (
+            "SELECT id FROM t WHERE lower(mail) IN (SELECT unnest(ARRAY['m77', 'none']))",
+            "by_mail",
+            1,
+        ),
         ("SELECT mail FROM t WHERE code = '77'", "by_code", 1),
         ("SELECT mail FROM t WHERE team = 1000 - 1 AND id < 8000", "by_team, t_pkey", 1),
         (join, "t_pkey", 3),
@@ -64,6 +72,10 @@ fn plans_name_their_indexes_and_read_only_the_blocks_with_rows() {
         must(&cluster, &mut session, query);
         assert_eq!(blocks_read(&cluster, &mut session, query), blocks, "{query}");
     }
+    let locking = "EXPLAIN SELECT id FROM t ORDER BY team LIMIT 1 FOR UPDATE SKIP LOCKED";
+    assert!(must(&cluster, &mut session, locking).contains("Indexes: by_team\n"));
+    let others = "SELECT FROM t WHERE id < 4 AND id <> ALL (ARRAY[1, 5000000000])";
+    assert!(must(&cluster, &mut session, others).ends_with("SELECT 2\n"));
     let query = "SELECT id FROM t WHERE lower(mail) = 'm77'";
     for sql in ["SET hypertide.enable_indexes = off", "RESET ALL; DROP INDEX by_mail"] {
         sql.split("; ").for_each(|sql| _ = must(&cluster, &mut session, sql));
@@ -267,6 +279,8 @@ fn the_first_rows_of_an_expression_include_stored_nulls_and_pass_all_conditions(
         "SELECT id FROM t WHERE id % 4000 = 0 ORDER BY code LIMIT 5",
         "SELECT id FROM t ORDER BY gone DESC, id LIMIT 2",
         "SELECT id FROM t WHERE gone",
+        "SELECT id FROM t WHERE gone IS TRUE",
+        "SELECT id FROM t WHERE lower(mail) IN (SELECT 'm' || generate_series(1, 3)) ORDER BY id",
     ] {
         let expected = must(&cluster, &mut scanning, query);
         (0..4).for_each(|_| assert_eq!(must(&cluster, &mut session, query), expected, "{query}"));
@@ -275,7 +289,7 @@ fn the_first_rows_of_an_expression_include_stored_nulls_and_pass_all_conditions(
         must(&cluster, &mut session, "RESET ALL");
     }
     assert!(
-        must(&cluster, &mut session, "EXPLAIN SELECT id FROM t WHERE gone")
+        must(&cluster, &mut session, "EXPLAIN SELECT id FROM t WHERE gone IS TRUE")
             .contains("Indexes: by_gone\n")
     );
 }

@@ -27,8 +27,8 @@ use crate::session::{resolve_table::find_named, routine_code::RoutineCode};
 /// Name under which the statement reads the changed rows.
 pub(super) const ROWS: &str = "trigger rows";
 /// Words that would mean something else in a select list, or that make the statement do more than write.
-const OTHER_WORDS: [&str; 8] =
-    ["as", "default", "distinct", "found", "into", "over", "returning", "with"];
+const OTHER_WORDS: [&str; 9] =
+    ["as", "default", "distinct", "found", "into", "over", "pg_typeof", "returning", "with"];
 
 /// The function of a trigger, rewritten for many rows.
 #[derive(Debug)]

@@ -28,10 +28,10 @@ use super::lookup::DecodedLookup;
 use crate::{
     row_condition::DecodedFilter,
     rules::{
-        JoinSpilling, aggregate_in_one_step, allow_spilling, filter_by_join_keys,
-        filter_texts_in_scans, group_by_ids, group_by_runs, inline_numeric_keys,
-        keep_stored_numerics, look_up_expressions, merge_stored_partials, prepare_expressions,
-        read_used_members, search_ranges, speed_up_windows, yield_in_joins,
+        JoinSpilling, aggregate_in_one_step, allow_spilling, decode_joined_lookups,
+        filter_by_join_keys, filter_texts_in_scans, group_by_ids, group_by_runs,
+        inline_numeric_keys, keep_stored_numerics, look_up_expressions, merge_stored_partials,
+        prepare_expressions, read_used_members, search_ranges, speed_up_windows, yield_in_joins,
     },
 };
 
@@ -112,6 +112,7 @@ impl FragmentPreparer {
         let plan = self.decode_unchecked(bytes)?;
         check_operators(plan.as_ref())?;
         look_up_expressions(plan)
+            .and_then(|plan| decode_joined_lookups(plan, &self.context))
             .and_then(filter_texts_in_scans)
             .and_then(keep_stored_numerics)
             .map_err(invalid)

@@ -167,8 +167,10 @@ impl ProgramCompiler<'_> {
         table: &TestedTable<'_>,
     ) -> Option<FoundTest<'s>> {
         let key = self.key_of(operand, table)?;
+        let is_never_null = matches!(&value.kind, ScalarKind::Constant(own) if !own.is_null());
         let bound: fn(Value) -> Test = match comparison {
-            Comparison::Equal => {
+            Comparison::NotDistinct if !is_never_null => return None,
+            Comparison::Equal | Comparison::NotDistinct => {
                 let values = match value.outer_columns().is_empty() {
                     true => TestValues::Listed(vec![self.typed_value(value, &[])?]),
                     false => TestValues::Joined(self.typed_value(value, table.earlier)?),
@@ -179,7 +181,7 @@ impl ProgramCompiler<'_> {
             Comparison::LessOrEqual => Test::LtEq,
             Comparison::Greater => Test::Gt,
             Comparison::GreaterOrEqual => Test::GtEq,
-            Comparison::NotEqual | Comparison::Distinct | Comparison::NotDistinct => return None,
+            Comparison::NotEqual | Comparison::Distinct => return None,
         };
         Some(FoundTest {
             operand,

@@ -29,7 +29,11 @@ use hypertide_distributed::{
 };
 use hypertide_proto::schema;
 
-use super::{Plan, push_down::filter_and_project::can_travel, with_inputs};
+use super::{
+    Plan,
+    push_down::filter_and_project::{can_travel, needs_access_node},
+    with_inputs,
+};
 
 /// Greatest number of parts of a traced expression. Each projection can multiply them.
 const TRACED_PARTS_MAX: usize = 256;
@@ -45,7 +49,7 @@ pub(super) struct ColumnSource<'a> {
     places_rows: bool,
 }
 
-/// A value that a plan computes from the rows of an ordinary table, on their node.
+/// A value that a plan computes from the rows of an ordinary table, with the same result on each node and each time.
 pub(super) struct ExpressionSource<'a> {
     pub(super) scan: &'a ChunkScanExec,
     /// The value and the conditions of all filters, over the output of the scan.
@@ -59,7 +63,11 @@ pub(super) fn expression_source<'a>(
     mut plan: &'a Plan,
 ) -> Option<ExpressionSource<'a>> {
     let mut all = vec![Arc::clone(expr)];
-    while let [input] = plan.children()[..] {
+    loop {
+        if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
+            plan = fragment.grows().then(|| fragment.inner())?;
+        }
+        let [input] = plan.children()[..] else { break };
         let filter = plan.downcast_ref::<FilterExec>();
         let projection = plan.downcast_ref::<ProjectionExec>();
         (plan.fetch().is_none()
@@ -87,8 +95,9 @@ pub(super) fn expression_source<'a>(
         plan = input;
     }
     let scan: &ChunkScanExec = plan.downcast_ref()?;
-    let is_fit =
-        scan.spec().time.is_none() && read_columns(&all).is_disjoint(&scan.spec().unconverted);
+    let is_fit = scan.spec().time.is_none()
+        && !all.iter().any(needs_access_node)
+        && read_columns(&all).is_disjoint(&scan.spec().unconverted);
     is_fit.then_some(ExpressionSource { scan, value: all.pop()?, conditions: all })
 }
 

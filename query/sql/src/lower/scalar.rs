@@ -417,11 +417,13 @@ impl Scope<'_> {
         let elements = list.value(0);
         let elements = match elements.data_type() {
             own if *own == wanted || numeric => elements,
-            own if own.is_integer()
-                && wanted.is_integer()
-                && own.primitive_width() < wanted.primitive_width() =>
-            {
-                arrow::compute::cast(&elements, &wanted)?
+            own if own.is_integer() && wanted.is_integer() => {
+                // An element that does not fit becomes NULL.
+                let converted = arrow::compute::cast(&elements, &wanted)?;
+                if converted.null_count() > elements.null_count() {
+                    return Ok(None);
+                }
+                converted
             }
             _ => return Ok(None),
         };

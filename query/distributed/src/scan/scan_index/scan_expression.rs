@@ -1,4 +1,4 @@
-//! Expressions by which indexes find and order rows. They have no wire format: each node derives them from the operators above a scan.
+//! Expressions by which indexes find and order rows. Each node derives them from the operators above a scan.
 
 use std::{iter::zip, sync::Arc};
 
@@ -9,16 +9,21 @@ use arrow::{
 };
 use bytes::Bytes;
 use datafusion::{
+    common::plan_err,
     error::Result,
+    execution::TaskContext,
     physical_expr::PhysicalExprRef,
     physical_plan::{empty::EmptyExec, projection::ProjectionExec},
 };
-use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
+use datafusion_proto::bytes::{
+    physical_plan_from_bytes_with_extension_codec, physical_plan_to_bytes_with_extension_codec,
+};
 use hypertide_proto::{predicate::Test, schema::Column};
 use hypertide_sql::pg_types::stored_form::from_stored;
 use hypertide_storage::{Error, IndexKey};
+use serde::{Deserialize, Serialize};
 
-use crate::{FragmentCodec, scanned_field};
+use crate::{FragmentCodec, scan::scan_spec::without_domains, scanned_field};
 
 /// An expression over some columns of a table, whichever of them a scan outputs.
 #[derive(Clone, Debug)]
@@ -42,6 +47,15 @@ pub struct ExpressionKey {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExpressionLookup {
     pub key: Arc<ExpressionKey>,
+    pub test: Test,
+}
+
+/// An [`ExpressionLookup`] on its way from a join to the node of the scan.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct EncodedLookup {
+    #[serde(serialize_with = "without_domains")]
+    pub columns: Vec<Column>,
+    pub definition: Vec<u8>,
     pub test: Test,
 }
 
@@ -71,6 +85,15 @@ impl ScanExpression {
         let rows = Arc::new(EmptyExec::new(self.schema()));
         let plan = ProjectionExec::try_new([(Arc::clone(&self.expression), String::new())], rows)?;
         physical_plan_to_bytes_with_extension_codec(Arc::new(plan), &FragmentCodec)
+    }
+
+    /// Returns the expression of such bytes.
+    pub fn decode(bytes: &[u8], context: &TaskContext) -> Result<PhysicalExprRef> {
+        let plan = physical_plan_from_bytes_with_extension_codec(bytes, context, &FragmentCodec)?;
+        match plan.downcast_ref().map(ProjectionExec::expr) {
+            Some([only]) => Ok(Arc::clone(&only.expr)),
+            _ => plan_err!("a key must be one expression"),
+        }
     }
 
     pub(in crate::scan) fn stored_names(&self) -> impl Iterator<Item = String> {

@@ -90,6 +90,7 @@ impl Reader {
                 };
                 found += passed;
                 if found >= *wanted {
+                    // Any comparison of the key rejects NULL.
                     let allows_nulls = range.tests.iter().all(|own| *own == Test::IsNull);
                     return open(&self.spec, options.nulls_first && allows_nulls).map(Some);
                 }

@@ -11,7 +11,7 @@ use hypertide_sql::binder::{
 };
 use sqlparser::ast::Statement as Ast;
 
-use super::{check_rights, table_of};
+use super::{check_rights, row_locks::count_candidates, table_of};
 use crate::{
     Prepared, Session,
     dml::update_delete::matched_rows::columns_to_delete_by,
@@ -42,7 +42,7 @@ async fn plan_part(
     values: &[ScalarValue],
 ) -> Result<ExplainedPart, Error> {
     let mut explained = name_part(part);
-    if let Some(query) = find_query(frame, part)? {
+    if let Some(query) = find_query(frame, part, values)? {
         let plan = plan_query::plan_bound(frame, query, values).await?;
         explained.plans.push(plan.physical(&frame.ctx).await?);
     }
@@ -50,10 +50,21 @@ async fn plan_part(
 }
 
 /// Checks the rights for a part, and returns the query for its rows; `None` for an INSERT of literals.
-fn find_query(frame: &Frame, part: &Part) -> Result<Option<BoundQuery>, Error> {
+fn find_query(
+    frame: &Frame,
+    part: &Part,
+    values: &[ScalarValue],
+) -> Result<Option<BoundQuery>, Error> {
     let change = match part {
         Part::Query(query) => return Ok(Some(query.clone())),
-        Part::Lock(query) => return Ok(Some(query.first_candidates(None))),
+        Part::Lock(query) => {
+            let counts = query
+                .plain_counts(values)
+                .filter(|own| own.iter().flatten().all(|count| *count >= 0));
+            return Ok(Some(
+                query.first_candidates(counts.and_then(|own| count_candidates(query, own))),
+            ));
+        }
         Part::Change(change) => change,
     };
     check_rights(frame, change)?;

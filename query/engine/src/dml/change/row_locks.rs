@@ -106,13 +106,12 @@ impl RunningStatement<'_> {
         writer: &mut Writer,
         query: &LockingQuery,
     ) -> Result<PartResult, Error> {
-        let [skip, fetch] = self.compute_counts(query).await?;
+        let counts @ [skip, _] = self.compute_counts(query).await?;
         let skip = skip.unwrap_or(0);
-        let wanted = fetch.map(|fetch| if fetch == 0 { 0 } else { fetch.saturating_add(skip) });
-        let skips = query.tables.iter().any(|table| table.policy == WaitPolicy::Skip);
-        let needed = wanted.filter(|_| skips).map_or(usize::MAX, |wanted| wanted as usize);
-        let mut read =
-            wanted.map(|wanted| wanted.saturating_add(if skips { SPARE_ROWS } else { 0 }));
+        let skips = skips_rows(query);
+        let needed =
+            count_locked(counts).filter(|_| skips).map_or(usize::MAX, |rows| rows as usize);
+        let mut read = count_candidates(query, counts);
         // A second choice could leave out rows that the first has locked.
         read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
@@ -292,6 +291,19 @@ impl RunningStatement<'_> {
             _ => Ok(counts),
         }
     }
+}
+
+/// Returns the number of rows that a query with this OFFSET and LIMIT reads at first; `None` for all.
+pub(super) fn count_candidates(query: &LockingQuery, counts: [Option<i64>; 2]) -> Option<i64> {
+    Some(count_locked(counts)?.saturating_add(if skips_rows(query) { SPARE_ROWS } else { 0 }))
+}
+
+fn count_locked([skip, fetch]: [Option<i64>; 2]) -> Option<i64> {
+    fetch.map(|fetch| if fetch == 0 { 0 } else { fetch.saturating_add(skip.unwrap_or(0)) })
+}
+
+fn skips_rows(query: &LockingQuery) -> bool {
+    query.tables.iter().any(|table| table.policy == WaitPolicy::Skip)
 }
 
 /// Claims the whole chunks of some rows where the clause must not wait. Returns false if another transaction is in the way.

@@ -38,7 +38,7 @@ pub(crate) async fn run(
 ) -> Result<Reply, Error> {
     let rows = match &copy.source {
         Source::Query(own) => {
-            query::start_within(session, &Ast::Query(own.clone()), prepared).await?
+            query::start_within(session, Ast::Query(own.clone()), prepared).await?
         }
         Source::Table(name, columns) => read_table(session, name, columns).await?,
     };

@@ -1,14 +1,18 @@
 //! Lets a scan use indexes for expressions, as in `lower(email) = 'a'` or `ORDER BY lower(name) LIMIT 9`. The filter or sort stays above it.
 //!
-//! A data node repeats this step, since the specification of a scan has no wire format for expressions.
+//! A data node repeats this step, so that a fragment carries each expression once.
 
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use bytes::Bytes;
 use datafusion::{
-    common::tree_node::{Transformed, TransformedResult as _, TreeNode as _},
+    common::{
+        plan_datafusion_err,
+        tree_node::{Transformed, TransformedResult as _, TreeNode as _},
+    },
     error::Result,
+    execution::TaskContext,
     physical_expr::{
         PhysicalExprRef, ScalarFunctionExpr,
         expressions::{CastExpr, Column},
@@ -18,8 +22,8 @@ use datafusion::{
     physical_plan::{filter::FilterExec, projection::ProjectionExec, sorts::sort::SortExec},
 };
 use hypertide_distributed::{
-    ChunkScanExec, ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression, ScanSpec,
-    scalar::has_values,
+    ChunkScanExec, EncodedLookup, ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression,
+    ScanSpec, scalar::has_values,
 };
 use hypertide_proto::{
     predicate::{Test, Value},
@@ -41,6 +45,25 @@ const DEFINITION_BYTES_MAX: usize = 16 << 10;
 /// Lets all scans of a fragment look up expressions.
 pub(crate) fn look_up_expressions(plan: Plan) -> Result<Plan> {
     plan.transform_up(|node| Ok(Transformed::yes(with_lookups(node)?))).data()
+}
+
+/// Lets all scans of a received fragment look up the keys of joins on the access node.
+pub(crate) fn decode_joined_lookups(plan: Plan, context: &TaskContext) -> Result<Plan> {
+    let plan = plan.transform_up(|node| {
+        let scan = node
+            .downcast_ref::<ChunkScanExec>()
+            .filter(|own| !own.spec().joined_lookups.is_empty());
+        let Some(scan) = scan else { return Ok(Transformed::no(node)) };
+        let mut spec = scan.spec().clone();
+        for EncodedLookup { columns, definition, test } in std::mem::take(&mut spec.joined_lookups)
+        {
+            let expression = ScanExpression::decode(&definition, context)?;
+            let key = expression_key(&expression, &ScanSpec { columns, ..ScanSpec::default() })?;
+            spec.expression_lookups.extend(key.map(|key| ExpressionLookup { key, test }));
+        }
+        Ok(Transformed::yes(Arc::new(scan.with_similar(spec)) as Plan))
+    });
+    plan.data()
 }
 
 /// Adds lookups to the scan below a filter, or an order to that below a sort. Returns any other operator as it is.
@@ -154,7 +177,8 @@ fn over_own_columns(operand: &PhysicalExprRef, spec: &ScanSpec) -> Result<ScanEx
     let alone = Arc::clone(operand).transform_up(|expr| {
         let Some(column) = expr.downcast_ref::<Column>() else { return Ok(Transformed::no(expr)) };
         let at = positions.iter().position(|at| *at == column.index()).expect("it is collected");
-        let name = &columns.get(at).expect("a filter reads columns of its input").name;
+        let name =
+            &columns.get(at).ok_or_else(|| plan_datafusion_err!("a scan lacks a column"))?.name;
         Ok(Transformed::yes(Arc::new(Column::new(name, at)) as PhysicalExprRef))
     })?;
     Ok(ScanExpression { columns, expression: alone.data })

@@ -13,7 +13,7 @@ use datafusion::{
     physical_expr::{
         PhysicalExpr, PhysicalExprRef, conjunction,
         expressions::{
-            BinaryExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, Literal, NotExpr,
+            BinaryExpr, CastExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, Literal, NotExpr,
         },
         split_conjunction,
     },
@@ -84,7 +84,15 @@ fn projected(mut spec: ScanSpec, kept: Option<&[usize]>) -> ScanSpec {
 
 /// Converts one part of a conjunction into a term that is true for exactly the same rows.
 pub(super) fn term_of(expr: &PhysicalExprRef, scan: &ChunkScanExec) -> Option<Term> {
-    let (operand, test) = test_of(expr, &scan.schema())?;
+    use DataType::{Int16, Int32, Int64};
+    let (mut operand, test) = test_of(expr, &scan.schema())?;
+    // Tests compare integers of all widths.
+    if let Some(cast) = operand.downcast_ref::<CastExpr>()
+        && let (Int16, Int32) | (Int16 | Int32, Int64) =
+            (cast.expr().data_type(&scan.schema()).ok()?, cast.cast_type())
+    {
+        operand = cast.expr();
+    }
     let column = scan.spec().columns.get(operand.downcast_ref::<Column>()?.index())?;
     Some(Term { column: column.name.clone(), test })
 }
@@ -147,7 +155,7 @@ fn comparison<'a>(binary: &'a BinaryExpr, schema: &Schema) -> Option<(&'a Physic
         Operator::LtEq => Test::LtEq(value),
         Operator::Gt => Test::Gt(value),
         Operator::GtEq => Test::GtEq(value),
-        Operator::Eq => Test::In(vec![value]),
+        Operator::Eq | Operator::IsNotDistinctFrom => Test::In(vec![value]),
         _ => return None,
     };
     Some((operand, test))
