@@ -5,8 +5,8 @@
 //! other replicas   reserve it ──────────────────────────────────┘
 //! ```
 //!
-//! NOWAIT and SKIP LOCKED ask only the first replica, so they find a row that fails the condition free, as in PostgreSQL. Their own
-//! reservation then waits at the others, until the undo arrives.
+//! NOWAIT and SKIP LOCKED give up only for a holder at the first replica, so they find a row that fails the condition free, as in
+//! PostgreSQL. Their own reservation then waits at the others, until the undo arrives.
 
 use std::{future::ready, slice, sync::Arc, time::Instant};
 
