@@ -180,8 +180,7 @@ pub(super) fn request(
         reports_plan: statement.recorder.is_some(),
         uses_bloom_filters: statement.shortcuts.bloom_filters,
         uses_filter_cache: statement.shortcuts.filter_cache,
-        prepare: None,
-        condition: None,
+        ..ExecuteRequest::default()
     })
 }
 

@@ -1,5 +1,7 @@
 //! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
 
+mod found_rows;
+
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::cluster::Cluster;
@@ -435,7 +437,7 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(47) {
+    match below(54) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -478,6 +480,21 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
         ),
         44 => format!("UPDATE device SET n = {third} WHERE id = {id} AND n <> {other}"),
         45 => format!("SELECT * FROM parent WHERE id = {id} AND name <> 'n{other}' FOR UPDATE"),
+        46 => format!("UPDATE parent SET amount = {third} WHERE name = 'n{other}' RETURNING id"),
+        47 => {
+            format!("UPDATE seen SET n = n + 1 WHERE id BETWEEN {id} AND {id} + 3 AND n <> {other}")
+        }
+        48 => format!("UPDATE device SET stamp = {third} WHERE tag IN ({id}, {other}, {third})"),
+        49 => format!("UPDATE device SET n = {third} WHERE tag = {other}"),
+        50 => format!(
+            "DELETE FROM seen WHERE id IN (SELECT id FROM seen WHERE id > {id} ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED)"
+        ),
+        51 => format!(
+            "SELECT * FROM parent WHERE name > 'n{other}' ORDER BY name DESC LIMIT 2 FOR UPDATE"
+        ),
+        52 => format!(
+            "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (name) DO UPDATE SET amount = parent.amount + 1 RETURNING *"
+        ),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
     }
 }
@@ -548,10 +565,10 @@ fn a_key_that_the_block_has_removed_is_no_parent() {
 
 #[test]
 fn a_block_sends_its_parts_again_to_a_replica_that_has_lost_them() {
-    ["", "AND n = 0"].into_iter().for_each(cut_power_in_blocks);
+    ["id = #", "id = # AND n = 0", "id IN (#, 99)"].into_iter().for_each(cut_power_in_blocks);
 }
 
-fn cut_power_in_blocks(further: &str) {
+fn cut_power_in_blocks(condition: &str) {
     let cluster = Cluster::start(0);
     let mut node = cluster.start_lazy_node();
     let [mut session, mut other] = [0; 2].map(|_| cluster.session());
@@ -569,7 +586,7 @@ fn cut_power_in_blocks(further: &str) {
     ] {
         for sql in [
             "BEGIN",
-            &format!("UPDATE t SET n = n + 1 WHERE id = {id} {further}"),
+            &format!("UPDATE t SET n = n + 1 WHERE {condition}").replace('#', &id.to_string()),
             &format!("INSERT INTO t VALUES (-{id}, 0)"),
         ] {
             must(&cluster, &mut session, sql);
