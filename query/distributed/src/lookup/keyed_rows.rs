@@ -71,7 +71,7 @@ impl KeyedTombstone {
 
     /// Returns the place of each of these [keys](Self::keys_of).
     pub fn places_of(&self, keys: &[ArrayRef]) -> Result<Vec<u64>, Error> {
-        let seed = hash_names(0, self.key.iter().map(|(_, column)| column.name.as_str()));
+        let seed = hash_names(0, self.key.iter().map(|(_, column)| column.stored_name()));
         let mut places = vec![Some(seed); keys.first().map_or(0, |values| values.len())];
         for ((_, column), values) in self.key.iter().zip(keys) {
             mix_in(&mut places, &key_hashes(values, column.column_type)?);

@@ -232,3 +232,29 @@ fn an_upsert_by_another_key_takes_the_rows_that_its_block_has_not_changed() {
         "count|sum\n601|6\nSELECT 1\n"
     );
 }
+
+#[test]
+fn all_paths_reserve_the_same_place_after_a_change_of_the_key() {
+    let cluster = Cluster::start(2);
+    let mut session = cluster.session();
+    for changes in [
+        "RENAME id TO other; ADD id int GENERATED ALWAYS AS (other) STORED",
+        "RENAME id TO other; ADD id int GENERATED ALWAYS AS (other) STORED; DROP CONSTRAINT t_pkey; ADD PRIMARY KEY (id)",
+        "ALTER id TYPE bigint",
+        "ADD part int DEFAULT 1; DROP CONSTRAINT t_pkey; ADD PRIMARY KEY (part, id)",
+    ] {
+        create(&cluster, &mut session);
+        for change in changes.split("; ") {
+            must(&cluster, &mut session, &format!("ALTER TABLE t {change}"));
+        }
+        for sql in ["BEGIN", "UPDATE t SET n = 1 WHERE mail = 'M1'"] {
+            must(&cluster, &mut session, sql);
+        }
+        assert_eq!(count_taken(&session), 1, "{changes}");
+        must(&cluster, &mut session, "DELETE FROM t WHERE id = 2");
+        assert_eq!(list_held(&cluster), "{1,2}", "{changes}");
+        must(&cluster, &mut session, "COMMIT");
+        let sums = must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t");
+        assert_eq!(sums, "count|sum\n599|1\nSELECT 1\n", "{changes}");
+    }
+}
