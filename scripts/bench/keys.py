@@ -90,7 +90,6 @@ LOADS = [
     KeyLoad("DELETE by key with a cascade", "DELETE FROM items WHERE id = :k"),
     KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
     KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET total = total + 1 WHERE id = :k AND total >= 0;\nCOMMIT"),
-    KeyLoad("a block with an UPDATE by `lower(email)`", "BEGIN;\nUPDATE customers SET name = 'new' WHERE lower(email) = 'user:k@example.com';\nCOMMIT"),
     KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
 ]
 # The goals of other spellings of loads on hypertables, by their names in `loads.py`.

@@ -40,7 +40,6 @@ mod stream_source;
 mod table_uses;
 pub mod template;
 mod time_merge;
-pub mod value_hashes;
 mod yield_exec;
 
 pub use allowed_operators::check_operators;

@@ -8,7 +8,6 @@
 //! A lookup reads a snapshot as a scan does. After any error its caller can run a plan instead, which waits, changes replicas
 //! and reports errors.
 
-pub mod keyed_rows;
 pub mod reservation;
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
@@ -27,17 +26,16 @@ use datafusion::{
     physical_plan::{ExecutionPlan, projection::ProjectionExec},
 };
 use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
-use futures::future::join_all;
 use hypertide_proto::{
     call_stream::LOOK_UP,
     error::{Code, RpcError},
-    ids::{NodeId, TableId},
+    ids::TableId,
     predicate::Test,
-    wire::query::{ExecuteReply, ExecuteRequest},
+    wire::query::ExecuteReply,
 };
 use serde::{Deserialize, Serialize};
 
-use self::reservation::{CarriedParts, CarriedReply, CarriedReservation};
+use self::reservation::CarriedReservation;
 use crate::{
     ChunkScanExec, FragmentCodec, ScanSpec, ScannedChunk, StatementContext,
     failover::hedge::{Slow, silent, slow},
@@ -119,13 +117,7 @@ impl LookupShape {
         let scan_rows = rmp_serde::to_vec(&rows).map_err(internal)?.into();
         let encoded =
             EncodedFragment { version: crate::PLAN_VERSION, plan: self.plan.clone(), scan_rows };
-        let request = request(statement, fragment, encoded)?;
-        let asking = async {
-            match reservation {
-                Some(own) => Box::pin(ask_and_reserve(statement, &request, *own)).await,
-                None => ask_replicas(statement, fragment, &request).await,
-            }
-        };
+        let asking = ask_replicas(statement, fragment, &encoded, reservation);
         let reply = tokio::time::timeout_at(statement.deadline.into(), asking).await;
         let ExecuteReply { header, body, metrics, .. } = reply.map_err(|_| out_of_time())??;
         if header.is_empty() {
@@ -173,10 +165,11 @@ pub fn decode_rows(
 async fn ask_replicas(
     statement: &StatementContext,
     fragment: &Fragment,
-    request: &ExecuteRequest,
+    encoded: &EncodedFragment,
+    reservation: Option<Box<CarriedReservation>>,
 ) -> Result<ExecuteReply, RpcError> {
     let began = Instant::now();
-    let mut first = pin!(ask(statement, fragment.node, request.clone()));
+    let mut first = pin!(ask(statement, fragment, encoded, reservation));
     let slow = tokio::select! {
         biased;
         reply = &mut first => {
@@ -193,47 +186,8 @@ async fn ask_replicas(
     tokio::select! {
         biased;
         reply = first => reply,
-        reply = Box::pin(ask_unless_silent(statement, other.node, request.clone())) => reply,
-    }
-}
-
-/// Asks all replicas of a reservation at once, and returns the answer of the first.
-async fn ask_and_reserve(
-    statement: &StatementContext,
-    request: &ExecuteRequest,
-    CarriedReservation { condition, selection, replicas, table: _ }: CarriedReservation,
-) -> Result<ExecuteReply, RpcError> {
-    let asking =
-        replicas.into_iter().enumerate().map(|(at, CarriedParts { node, prepare, reply })| {
-            let request = ExecuteRequest {
-                prepare: Some(prepare),
-                condition: condition.clone(),
-                selection: selection.clone(),
-                omits_rows: at > 0,
-                ..request.clone()
-            };
-            async move {
-                let mut answer = ask_unless_silent(statement, node, request).await?;
-                // The writer may have given up.
-                reply
-                    .send(CarriedReply { prepared: answer.prepared, found: answer.found.take() })
-                    .ok();
-                Ok(answer)
-            }
-        });
-    join_all(asking).await.into_iter().next().expect("a reservation has a replica")
-}
-
-async fn ask_unless_silent(
-    statement: &StatementContext,
-    node: NodeId,
-    request: ExecuteRequest,
-) -> Result<ExecuteReply, RpcError> {
-    tokio::select! {
-        biased;
-        reply = ask(statement, node, request) => reply,
-        _ = Box::pin(silent(statement, node)) => {
-            statement.suspects.add(node);
+        reply = Box::pin(ask(statement, other, encoded, None)) => reply,
+        _ = Box::pin(silent(statement, other.node)) => {
             Err(RpcError::new(Code::Unavailable, "the data node does not respond"))
         }
     }
@@ -241,13 +195,24 @@ async fn ask_unless_silent(
 
 async fn ask(
     statement: &StatementContext,
-    node: NodeId,
-    request: ExecuteRequest,
+    fragment: &Fragment,
+    encoded: &EncodedFragment,
+    reservation: Option<Box<CarriedReservation>>,
 ) -> Result<ExecuteReply, RpcError> {
-    let node = statement.snapshot.image.catalog.data_node(node).ok_or_else(|| {
-        RpcError::new(Code::NotFound, format_args!("data node {node} does not exist"))
+    let node = statement.snapshot.image.catalog.data_node(fragment.node).ok_or_else(|| {
+        RpcError::new(Code::NotFound, format_args!("data node {} does not exist", fragment.node))
     })?;
-    Ok(LOOK_UP.call(&statement.channels, &node.rpc, request).await?)
+    let mut request = request(statement, fragment, encoded.clone())?;
+    let writer = reservation.filter(|own| own.node == fragment.node).map(|own| {
+        (request.prepare, request.condition) = (Some(own.prepare), Some(own.condition));
+        own.reply
+    });
+    let reply = LOOK_UP.call(&statement.channels, &node.rpc, request).await?;
+    if let Some((writer, prepared)) = writer.zip(reply.prepared) {
+        // The writer may have given up.
+        writer.send(prepared).ok();
+    }
+    Ok(reply)
 }
 
 fn internal(error: impl std::fmt::Display) -> RpcError {

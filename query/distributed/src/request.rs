@@ -180,7 +180,8 @@ pub(super) fn request(
         reports_plan: statement.recorder.is_some(),
         uses_bloom_filters: statement.shortcuts.bloom_filters,
         uses_filter_cache: statement.shortcuts.filter_cache,
-        ..ExecuteRequest::default()
+        prepare: None,
+        condition: None,
     })
 }
 

@@ -55,9 +55,9 @@ impl ScanChunk {
         Self { id: chunk.id, time, bucket, replicas, rows, last }
     }
 
-    /// Returns true if a node has an in-sync replica.
-    pub fn is_at(&self, node: NodeId) -> bool {
-        self.replicas.contains(&node)
+    /// Chooses the replica on a node, if there is one.
+    pub fn read_at(&self, node: NodeId) -> Option<Fragment> {
+        self.replicas.contains(&node).then(|| Fragment { node, chunks: vec![self.clone()] })
     }
 
     /// Chooses the replica for the session with this pid. Consecutive sessions take turns.

@@ -43,7 +43,7 @@ pub use self::key_tests::fixed_value;
 use self::{
     compiler::ProgramCompiler,
     final_calls::FinalCalls,
-    steps::{JoinSource, ProgramRows, ProgramRun, ProgramStep},
+    steps::{ProgramRows, ProgramRun},
     subprogram::RowSubprogram,
 };
 use super::{
@@ -106,19 +106,6 @@ impl RowProgram {
             has_operators: compiler.has_operators,
             runs_to_skip: AtomicU32::new(0),
         })
-    }
-
-    /// Lets the lookup of a query over one table take a reservation along. Returns true if it tests the whole condition; `None` if no
-    /// index serves it.
-    pub fn mark_source(&mut self) -> Option<bool> {
-        let mut steps = self.body.main.steps.iter_mut();
-        let join = steps
-            .find_map(|step| if let ProgramStep::Join(join) = step { Some(join) } else { None })?;
-        let JoinSource::Stored(lookup, tests, counts) = &mut join.source else { return None };
-        lookup.is_source = true;
-        let is_indexed = tests.iter().any(|test| lookup.is_indexed(test.key))
-            || (counts.is_some() && lookup.has_indexed_order());
-        is_indexed.then(|| steps.all(|step| !matches!(step, ProgramStep::Filter(_))))
     }
 
     /// Returns true if the program ends with calls that must run only once.

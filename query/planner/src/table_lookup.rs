@@ -16,7 +16,7 @@ use datafusion::{
 };
 use hypertide_distributed::{
     ScanIndex, ScanOrder, ScanSpec,
-    lookup::{KeyOrder, LOOKUP_ROWS_MAX, LookupShape, WantedRows, reservation::CarriedParts},
+    lookup::{KeyOrder, LOOKUP_ROWS_MAX, LookupShape, WantedRows},
     scalar::{has_values, value_of},
     scanned_field,
 };
@@ -51,8 +51,6 @@ pub struct TableLookup {
     /// The same for the order.
     order_index: Option<String>,
     key_order: Option<KeyOrder>,
-    /// True if it belongs to a program, and finds the rows that its statement changes or locks.
-    pub(crate) is_source: bool,
 }
 
 impl TableLookup {
@@ -119,7 +117,6 @@ impl TableLookup {
             indexes,
             order_index,
             key_order: None,
-            is_source: false,
         })
     }
 
@@ -135,11 +132,6 @@ impl TableLookup {
         self.index_of(key).is_some()
     }
 
-    /// Returns true if an index serves its order.
-    pub(crate) const fn has_indexed_order(&self) -> bool {
-        self.order_index.is_some()
-    }
-
     fn index_of(&self, key: usize) -> Option<&str> {
         self.indexes.get(key).expect("it is a key's position").as_deref()
     }
@@ -151,24 +143,6 @@ impl TableLookup {
         values: &[(ArrayRef, PgType)],
         ctx: &QueryContext,
     ) -> Option<RecordBatch> {
-        self.fetch_listed(values, false, ctx).await
-    }
-
-    /// Like [`Self::find_listed`], for the rows that the statement changes.
-    pub async fn take_listed(
-        &self,
-        values: &[(ArrayRef, PgType)],
-        ctx: &QueryContext,
-    ) -> Option<RecordBatch> {
-        self.fetch_listed(values, true, ctx).await
-    }
-
-    async fn fetch_listed(
-        &self,
-        values: &[(ArrayRef, PgType)],
-        is_source: bool,
-        ctx: &QueryContext,
-    ) -> Option<RecordBatch> {
         let find = async {
             let mut tests = Vec::with_capacity(values.len());
             for (key, (values, pg_type)) in values.iter().enumerate() {
@@ -178,16 +152,15 @@ impl TableLookup {
                     Test::In(key_values(values, *pg_type)?.into_iter().flatten().collect()),
                 ));
             }
-            self.fetch(WantedRows { tests, ..WantedRows::default() }, is_source, ctx).await
+            self.fetch(WantedRows { tests, ..WantedRows::default() }, ctx).await
         };
         find.await.inspect_err(|error| tracing::debug!(%error, "a lookup needs a plan")).ok()
     }
 
-    /// Returns the wanted rows. The source of a change or lock takes their reservation along. After an error, the caller must run a plan.
+    /// Returns the wanted rows. After an error, the caller must run a plan.
     pub(crate) async fn fetch(
         &self,
         wanted: WantedRows,
-        is_source: bool,
         ctx: &QueryContext,
     ) -> Result<RecordBatch, Error> {
         let statement = ctx.statement();
@@ -216,17 +189,18 @@ impl TableLookup {
         let is_narrow = wanted.first.is_some()
             || !used.is_empty()
             || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
-        let fragments = self.table.route(&chunks, statement)?;
+        let reservation = statement.attempt.reservation.take_for(self.table.table().id);
+        let fragments = if let (Some(own), [chunk]) = (&reservation, chunks.as_slice())
+            && !statement.suspects.now().contains(&own.node)
+            && let Some(fragment) = chunk.read_at(own.node)
+        {
+            vec![fragment]
+        } else {
+            self.table.route(&chunks, statement)?
+        };
         let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
             return Err(needs_plan("no index of one node has the rows"));
         };
-        let is_readable = |own: &CarriedParts| {
-            matches!(chunks.as_slice(), [chunk] if chunk.is_at(own.node))
-                && !statement.suspects.now().contains(&own.node)
-        };
-        let waiting = is_source.then_some(&statement.attempt.reservation);
-        let reservation = waiting.and_then(|own| own.take_for(self.table.table().id));
-        let reservation = reservation.filter(|own| own.replicas.iter().all(is_readable));
         let wanted = WantedRows { order: self.key_order, ..wanted };
         let rows = self.shape.fetch(statement, fragment, wanted, reservation).await?;
         let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;

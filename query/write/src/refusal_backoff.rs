@@ -23,8 +23,6 @@ pub enum WriteAssumption {
     FreeRow,
     /// The same for a row that must pass a further condition.
     PassingRow,
-    /// All replicas find the same few rows, and no other transaction holds one.
-    FoundRows,
     /// It assigns each unique key its old value.
     SameKeys,
 }

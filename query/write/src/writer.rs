@@ -39,7 +39,7 @@ use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
 use postponed::PostponedWrite;
 use reserve::RowConflict;
-pub use reserve::{ConditionalRead, FindingReplicas, LostAttempts, WriteAttempts};
+pub use reserve::{ConditionalRead, LostAttempts, OPTIMISTIC_ROWS_MAX, WriteAttempts};
 use share::{LoggedPart, PartKind, Share};
 pub use statement_state::StatementState;
 use tokio::task::{JoinHandle, JoinSet};

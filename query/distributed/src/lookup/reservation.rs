@@ -1,4 +1,4 @@
-//! A reservation that travels with a lookup. The data node makes it only if it finds rows that pass a condition.
+//! A reservation that travels with a lookup. The data node makes it only if the row that it finds passes a condition.
 //!
 //! To its writer it is a `Prepare` that may be lost: no lookup may take it, and a node of an older release ignores it.
 
@@ -16,7 +16,7 @@ use hypertide_proto::{
     error::RpcError,
     ids::{NodeId, TableId},
     wire::{
-        query::{ExecuteReply, FoundPart, RowCondition},
+        query::{ExecuteReply, RowCondition},
         storage::{PrepareReply, PrepareRequest},
     },
 };
@@ -28,33 +28,14 @@ use crate::FragmentCodec;
 #[derive(Debug)]
 pub struct CarriedReservation {
     pub table: TableId,
-    /// `None` if the lookup tests the whole condition.
-    pub condition: Option<RowCondition>,
-    /// An encoded [`RowSelection`](super::keyed_rows::RowSelection); empty if the parts are complete.
-    pub selection: Bytes,
-    /// The replicas that get the lookup. The first one returns the rows.
-    pub replicas: Vec<CarriedParts>,
-}
-
-/// The parts for one replica.
-#[derive(Debug)]
-pub struct CarriedParts {
     pub node: NodeId,
+    pub condition: RowCondition,
     pub prepare: PrepareRequest,
-    /// Dropped unless the node answers.
-    pub reply: oneshot::Sender<CarriedReply>,
+    /// Dropped unless the node has accepted the parts.
+    pub reply: oneshot::Sender<PrepareReply>,
 }
 
-/// The answer of one replica.
-#[derive(Debug)]
-pub struct CarriedReply {
-    /// `None` unless it has accepted the parts.
-    pub prepared: Option<PrepareReply>,
-    /// The part that it has made for a selection, even if it has refused it.
-    pub found: Option<FoundPart>,
-}
-
-/// The reservation that waits for the lookup of the rows that a statement changes or locks.
+/// The reservation that waits for the next lookup of a statement.
 #[derive(Debug, Default)]
 pub struct WaitingReservation(Mutex<Option<Box<CarriedReservation>>>);
 

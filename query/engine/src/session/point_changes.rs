@@ -49,6 +49,8 @@ pub(crate) struct PointProgram {
     pub(crate) plain_query: Option<CompiledQuery>,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
+    /// True if its expressions, rules or triggers may read other rows.
+    pub(crate) may_read_rows: bool,
 }
 
 /// The primary key that a condition names.

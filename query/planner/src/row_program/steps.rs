@@ -251,7 +251,7 @@ impl JoinSource {
                     wanted.first = fetch.map(|fetch| fetch.saturating_add(skip));
                     wanted.first.take_if(|first| *first > LOOKUP_ROWS_MAX);
                 }
-                Box::pin(lookup.fetch(wanted, lookup.is_source, run.context()?)).await?.into()
+                Box::pin(lookup.fetch(wanted, run.context()?)).await?.into()
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");

@@ -6,7 +6,6 @@
 
 mod attempts;
 mod conditional_row;
-mod found_rows;
 mod lost_attempts;
 mod new_keys;
 mod row_wait;
@@ -20,12 +19,12 @@ use std::{
 use arrow::array::RecordBatch;
 pub use attempts::WriteAttempts;
 pub use conditional_row::ConditionalRead;
-pub use found_rows::FindingReplicas;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
 pub use lost_attempts::LostAttempts;
+pub use new_keys::OPTIMISTIC_ROWS_MAX;
 use row_wait::{ChunkPlaces, add_places};
 pub(super) use row_wait::{RowConflict, StatementPlaces};
 use tokio::task::JoinSet;

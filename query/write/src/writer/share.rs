@@ -119,11 +119,6 @@ impl Share {
         number
     }
 
-    /// Removes the last part, which no disk has received, for another one with its number.
-    pub(super) fn pop_unsent(&mut self) -> LoggedPart {
-        self.parts.pop_last().expect("it has a part").1
-    }
-
     /// Makes the parts since a mark void, and returns their rows and tombstones. `has_unanswered` is true if a disk may hold
     /// parts that it has not acknowledged.
     pub(super) fn void_since(&mut self, mark: WriteMark, has_unanswered: bool) -> Vec<LoggedPart> {

@@ -6,8 +6,9 @@ use arrow::{
     datatypes::DataType,
 };
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Catalog, Table};
 use hypertide_planner::{
+    catalog_function::slot::is_routine_call,
     compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
     row_condition::CompiledCondition,
     row_program::fixed_value,
@@ -17,16 +18,18 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
         statement::{Action, BoundChange},
-        tree::{Relation, Scalar},
+        tree::{Relation, Scalar, ScalarKind},
     },
     functions::{call::key_kernel, io::relabeled},
     pg_types::pg_type::PgType,
 };
+use hypertide_system_catalog::user_types::types_of_table;
 use hypertide_write::row_checks::check_rows;
 
-use super::{new_versions, row_search::filtered_scan};
+use super::new_versions;
 use crate::{
     dml::unique_keys,
+    routines::effects::name_reach::may_name_objects,
     session::{
         Frame,
         point_changes::{FurtherCondition, PointPlan, PointProgram, RowKey},
@@ -53,26 +56,40 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         unique_keys: _,
         foreign_keys: _,
     } = WriteNeeds::of(table);
+    let mut reads_rows =
+        |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_)) || is_routine_call(part);
     if matching.counts_identical || (policies && frame.rights.row_security(table).is_some()) {
         return None;
     }
-    let events = PlannedEvents::of(&change.action);
+    let (events, catalog) = (PlannedEvents::of(&change.action), &frame.snapshot.image.catalog);
     let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
     let key = compile_key(frame, table, &query.relation)?;
     let is_plain =
         change.returning.is_none() && !row_rules && !concerns_keys && !events.may_fire(table);
+    let returned = change.returning.as_ref().map(|own| &own.query);
     Some(PointProgram {
         key,
         plain_query: is_plain
             .then(|| CompiledQuery::new(&query, frame.text_style(), &frame.ctx).ok()?)
             .flatten(),
         assigned,
+        may_read_rows: returned
+            .into_iter()
+            .chain([&query])
+            .any(|own| own.relation.any(&mut reads_rows))
+            || events.may_read(catalog, table)
+            || rules_may_read(catalog, table),
     })
 }
 
 /// Compiles the key by which a relation filters an ordinary table; `None` if it has another form.
 pub(crate) fn compile_key(frame: &Frame, table: &Table, relation: &Relation) -> Option<RowKey> {
-    let (scan, conditions) = filtered_scan(relation)?;
+    let (input, conditions) = match relation {
+        Relation::Map { input, .. } => return compile_key(frame, table, input),
+        Relation::Filter { input, conditions } => (input.as_ref(), conditions),
+        _ => return None,
+    };
+    let Relation::Table(scan) = input else { return None };
     let positions = key_positions(table);
     if positions.is_empty() || table.hypertable().is_some() {
         return None;
@@ -129,6 +146,14 @@ fn convert_numbers(values: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> 
     } else {
         cast(values, data_type).ok()
     }
+}
+
+/// Returns true if a check, a generated column or a domain of a table may call a routine.
+fn rules_may_read(catalog: &Catalog, table: &Table) -> bool {
+    let owners = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
+    let mut texts = owners.flat_map(|id| catalog.stored_texts(id));
+    table.columns.has_row_expressions()
+        && texts.any(|stored| may_name_objects(catalog, &stored.content.text))
 }
 
 fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {

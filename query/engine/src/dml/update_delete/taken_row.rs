@@ -1,240 +1,159 @@
-//! Changes and locks of a few rows of an ordinary table, which in a block reserve them while they read them.
+//! Changes and locks of one row by its primary key, which in a block [reserve](Writer::try_take_row) it while they read it.
 //!
-//! - A statement that names the primary key [knows](Writer::try_take_row) its tombstone. For others, each replica
-//!   [makes](Writer::ask_for_found_rows) it of the rows that it finds.
-//! - The statement must not hold a row that it spares. So a replica that reads the rows also tests any further condition.
+//! - The statement must not hold a row that it spares. So the replica that reads the row also tests any further condition.
 //! - Only the primary key is reserved. That excludes all others who want the row, since they reserve at least this key. Whoever
 //!   inserts another of its unique keys finds the row and waits for it. So these keys stay taken until a DELETE has committed.
 
+use std::sync::Arc;
+
 use arrow::{
-    array::{ArrayRef, BooleanArray, RecordBatch},
-    compute::{concat_batches, filter_record_batch},
+    array::{ArrayRef, RecordBatch, new_null_array},
+    datatypes::Schema,
 };
 use datafusion::common::ScalarValue;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
-use hypertide_distributed::lookup::keyed_rows::{
-    FirstRows, KeyedTombstone, OPTIMISTIC_ROWS_MAX, RowSelection,
-};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::{ids::ChunkId, schema::Column};
+use hypertide_proto::ids::ChunkId;
 use hypertide_runtime::Error;
-use hypertide_storage::{PlaceScope, Tombstone, TombstoneRole};
+use hypertide_storage::{Tombstone, TombstoneRole};
 use hypertide_write::{
-    row_places::{PlaceRule, fingerprint_of},
+    row_places::place_columns,
     writer::{ConditionalRead, Writer},
 };
 
 use super::{
-    matched_rows::{MatchedStream, Reading},
+    matched_rows::{Matched, MatchedStream, Reading},
     point_program::{compute_key, key_positions},
-    tombstones::place_rule,
+    tombstones,
 };
 use crate::{
     dml::{change::TableChange, unique_keys::sets_key},
     session::{
         Frame,
         point_changes::{FurtherCondition, RowKey},
-        statement_cache::changes::RowSearch,
     },
 };
 
-/// The running query of a change or lock. Unless its rows are none or many, they come beside its result, with at least the columns of
-/// the primary key under their names.
-pub(crate) type RowReading<'a, T> = BoxFuture<'a, Result<(T, Option<RecordBatch>), Error>>;
-
-/// The way in which a statement takes its rows.
-pub(crate) struct RowTaking<'a> {
-    pub(crate) change: &'a TableChange<'a>,
-    pub(crate) role: TombstoneRole,
-    pub(crate) key: Option<&'a RowKey>,
-    pub(crate) search: Option<&'a RowSearch>,
-    pub(crate) first: Option<FirstRows>,
-    /// False if the query reads only committed rows, so that it must not take any that the transaction has changed.
-    pub(crate) sees_own_rows: bool,
-}
-
-/// The rows that the writer holds after their query.
-pub(crate) struct HeldRows {
-    pub(crate) chunk: ChunkId,
-    /// For SKIP LOCKED, those that the replicas have chosen; `None` for all.
-    pub(crate) chosen: Option<BooleanArray>,
-}
-
-/// The only chunk of an ordinary table, with the form of the tombstones that take its rows by their primary key.
-pub(crate) struct KeyedChunk<'a> {
-    pub(crate) chunk: &'a Chunk,
-    pub(crate) tombstone: KeyedTombstone,
-}
-
 impl Reading<'_> {
-    /// Reads each matching row once. If the writer has already deleted them, also returns their chunk.
+    /// Reads each matching row once. If the writer has already deleted the only one, also returns its chunk.
     pub(super) async fn take_rows(
         &self,
         writer: &mut Writer,
     ) -> Result<(MatchedStream, Option<ChunkId>), Error> {
-        let change = self.change;
-        let key = change.programs.and_then(|own| Some(&own.point.as_ref()?.key));
-        let search = change.programs.and_then(|own| own.search.as_deref());
-        if (key.is_none() && search.is_none())
-            || !writer.is_in_block()
-            || change.computed.is_some()
-            || change.is_changed_already
-            || (sets_key(&change.table, &self.matching.assigned)
-                && !writer.may_assume_same_keys(&change.table))
-        {
+        let point = self.change.programs.and_then(|own| own.point.as_deref());
+        let Some(point) = point.filter(|_| writer.is_in_block() && self.change.computed.is_none())
+        else {
+            return Ok((self.rows().await?, None));
+        };
+        let table = &self.change.table;
+        if sets_key(table, &self.matching.assigned) && !writer.may_assume_same_keys(table) {
             return Ok((self.rows().await?, None));
         }
-        let reading = async {
-            let matched = self.rows().await?;
-            if matched.is_bulk {
-                return Ok((matched, None));
-            }
-            let batches: Vec<RecordBatch> = matched.rows.try_collect().await?;
-            let are_few =
-                batches.iter().map(RecordBatch::num_rows).sum::<usize>() <= OPTIMISTIC_ROWS_MAX;
-            let few = batches
-                .first()
-                .filter(|_| are_few)
-                .map(|own| concat_batches(own.schema_ref(), &batches));
-            let rows = stream::iter(batches).map(Ok).boxed();
-            Ok((MatchedStream { rows, is_bulk: false }, few.transpose()?))
-        };
-        let role = if self.matching.assigned.is_empty() {
-            TombstoneRole::Change
-        } else {
+        let role = if point.assigned.is_some() {
             TombstoneRole::NoKeyChange
-        };
-        let taking = RowTaking { change, role, key, search, first: None, sees_own_rows: true };
-        let (matched, held) = Box::pin(taking.read_and_take(writer, reading.boxed())).await?;
-        Ok((matched, held.map(|own| own.chunk)))
-    }
-}
-
-impl RowTaking<'_> {
-    /// Awaits the result of the query, and tries to take its rows meanwhile.
-    pub(crate) async fn read_and_take<T: Send>(
-        self,
-        writer: &mut Writer,
-        reading: RowReading<'_, T>,
-    ) -> Result<(T, Option<HeldRows>), Error> {
-        let TableChange { frame, table, values, .. } = self.change;
-        let Some(keyed) = KeyedChunk::of(frame, table, self.role) else {
-            return Ok((reading.await?.0, None));
-        };
-        if let Some(key) =
-            self.key.filter(|own| !matches!(own.further, FurtherCondition::ForAccessNode))
-            && let Some(named) = compute_key(table, key, &frame.execution(values)).await
-        {
-            let named: Vec<_> =
-                named.iter().map(ScalarValue::to_array).collect::<Result<_, _>>()?;
-            if (matches!(key.further, FurtherCondition::None)
-                || writer.may_assume_passing_row(table))
-                && writer.may_assume_free_row(table)
-                && let Some(tombstone) = keyed.with_keys(&named)?
-            {
-                return self.take_named(writer, &tombstone, &key.further, reading).await;
-            }
-        } else if self.search.is_some() && writer.may_assume_found_rows(table, keyed.chunk) {
-            return Box::pin(self.take_found(writer, keyed, reading)).await;
-        }
-        Ok((reading.await?.0, None))
-    }
-
-    async fn take_named<T: Send>(
-        &self,
-        writer: &mut Writer,
-        tombstone: &(Chunk, Tombstone),
-        further: &FurtherCondition,
-        reading: RowReading<'_, T>,
-    ) -> Result<(T, Option<HeldRows>), Error> {
-        let mut read = None;
-        let exists = async {
-            matches!(read.insert(reading.await), Ok((_, Some(rows))) if rows.num_rows() == 1)
-        };
-        let TableChange { frame, table, values, deadline, .. } = self.change;
-        let is_taken = if let FurtherCondition::ForDataNode(condition) = further {
-            let read = ConditionalRead {
-                condition: condition.with_values(&frame.execution(values))?,
-                carrier: &frame.ctx.statement().attempt.reservation,
-                passes: exists.boxed(),
-            };
-            Box::pin(writer.try_take_row_if(table, tombstone, read, *deadline)).await?
         } else {
-            writer.try_take_row(table, tombstone, exists.boxed(), *deadline).await?
+            TombstoneRole::Change
         };
-        let (result, _) = read.expect("the writer has awaited the rows")?;
-        Ok((result, is_taken.then_some(HeldRows { chunk: tombstone.0.id, chosen: None })))
-    }
-
-    /// Like [`Self::read_and_take`], if the writer [may](Writer::may_assume_found_rows) let the replicas find the rows.
-    pub(crate) async fn take_found<T: Send>(
-        self,
-        writer: &mut Writer,
-        KeyedChunk { chunk, tombstone }: KeyedChunk<'_>,
-        reading: RowReading<'_, T>,
-    ) -> Result<(T, Option<HeldRows>), Error> {
-        let TableChange { frame, table, values, deadline, .. } = self.change;
-        let condition =
-            self.search.filter(|own| !own.is_exact).and_then(|own| own.condition.as_ref());
-        let condition =
-            condition.map(|own| own.with_values(&frame.execution(values))).transpose()?;
-        let selection = RowSelection { tombstone, first: self.first };
-        let carrier = &frame.ctx.statement().attempt.reservation;
-        let mut replicas = writer
-            .ask_for_found_rows((table, chunk.clone()), condition, &selection, carrier, *deadline)
-            .await?;
-        let read = reading.await;
-        // A plan has read the rows if the reservation is still there.
-        drop(carrier.take_for(table.id));
-        let skipping = selection.first.as_ref().filter(|first| first.skips_held);
-        let (mut tombstone, mut chosen) = (None, None);
-        let result = read.and_then(|(result, rows)| {
-            let Some((mut rows, places)) = rows.zip(replicas.chosen_places()) else {
-                return Ok(result);
-            };
-            let keyed = &selection.tombstone;
-            if let Some(first) = skipping.filter(|first| rows.num_rows() > first.count) {
-                let all = keyed.places_of(&keyed.keys_of(&rows)?)?;
-                let mask =
-                    all.iter().map(|place| Some(places.binary_search(place).is_ok())).collect();
-                rows = filter_record_batch(&rows, chosen.insert(mask))?;
-                if rows.num_rows() != first.count {
-                    return Ok(result);
-                }
-            }
-            tombstone = keyed.with_keys(&keyed.keys_of(&rows)?)?;
-            Ok(result)
-        });
-        tombstone.take_if(|own| {
-            !self.sees_own_rows && !writer.lacks_places(table, &[(chunk.clone(), own.clone())])
-        });
-        let is_taken = writer.keep_found_rows(table, replicas, tombstone, *deadline).await?;
-        if skipping.is_some() && !is_taken {
-            // Others would skip both these rows and those that it claims next.
-            writer.await_releases().await;
-        }
-        Ok((result?, is_taken.then_some(HeldRows { chunk: chunk.id, chosen })))
+        let reading = async {
+            let batches: Vec<RecordBatch> = self.rows().await?.rows.try_collect().await?;
+            Ok((batches.iter().map(RecordBatch::num_rows).sum(), batches))
+        };
+        let (batches, taken_from) =
+            Box::pin(read_and_take(self.change, writer, &point.key, role, reading)).await?;
+        let rows = stream::iter(batches).map(Ok).boxed();
+        Ok((MatchedStream { rows, is_bulk: false }, taken_from))
     }
 }
 
-impl<'a> KeyedChunk<'a> {
-    /// Returns `None` if the table has no primary key, no chunk or several, or if its places follow another rule.
-    pub(crate) fn of(frame: &'a Frame, table: &Table, role: TombstoneRole) -> Option<Self> {
-        let mut chunks = frame.snapshot.image.catalog.chunks_of(table.id);
-        let chunk = chunks.next().filter(|_| chunks.next().is_none())?;
-        let column = |at| Some((at, Column::clone(table.columns.columns.get(at)?)));
-        let tombstone = KeyedTombstone {
-            key: key_positions(table).into_iter().map(column).collect::<Option<_>>()?,
-            snapshot: frame.snapshot.csn,
-            scope: PlaceScope { rule: fingerprint_of(table), ..PlaceScope::UNBOUNDED },
-            role,
+/// Awaits the rows with a key, which come with their number. If there is one and the writer now holds it in this role, also returns
+/// its chunk.
+pub(crate) async fn read_and_take<T: Send>(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    key: &RowKey,
+    role: TombstoneRole,
+    reading: impl Future<Output = Result<(usize, T), Error>> + Send,
+) -> Result<(T, Option<ChunkId>), Error> {
+    let Some(tombstone) = predict_tombstone(change, writer, key, role).await? else {
+        return Ok((reading.await?.1, None));
+    };
+    let mut read = None;
+    let exists = async { matches!(read.insert(reading.await), Ok((1, _))) };
+    let TableChange { frame, table, values, deadline, .. } = change;
+    let is_taken = if let FurtherCondition::ForDataNode(condition) = &key.further {
+        let read = ConditionalRead {
+            condition: condition.with_values(&frame.execution(values))?,
+            carrier: &frame.ctx.statement().attempt.reservation,
+            passes: exists.boxed(),
         };
-        (!tombstone.key.is_empty() && place_rule(frame, table) == PlaceRule::Rows)
-            .then_some(Self { chunk, tombstone })
-    }
+        Box::pin(writer.try_take_row_if(table, &tombstone, read, *deadline)).await?
+    } else {
+        writer.try_take_row(table, &tombstone, exists.boxed(), *deadline).await?
+    };
+    let (_, rows) = read.expect("the writer has awaited the rows")?;
+    Ok((rows, is_taken.then_some(tombstone.0.id)))
+}
 
-    /// Returns the tombstone for the rows with these values in the columns of the key; `None` if they are too large.
-    pub(crate) fn with_keys(&self, keys: &[ArrayRef]) -> Result<Option<(Chunk, Tombstone)>, Error> {
-        Ok(self.tombstone.with_keys(keys)?.map(|own| (self.chunk.clone(), own)))
+/// Returns the tombstone that the statement needs if its row exists; `None` unless the key alone gives it.
+async fn predict_tombstone(
+    change: &TableChange<'_>,
+    writer: &Writer,
+    key: &RowKey,
+    role: TombstoneRole,
+) -> Result<Option<(Chunk, Tombstone)>, Error> {
+    let TableChange { frame, table, values, is_changed_already, .. } = change;
+    let may_want_row = match key.further {
+        FurtherCondition::None => true,
+        FurtherCondition::ForDataNode(_) => writer.may_assume_passing_row(table),
+        FurtherCondition::ForAccessNode => false,
+    };
+    if !may_want_row || *is_changed_already || !may_take_by_key(table, writer) {
+        return Ok(None);
     }
+    let Some(key) = compute_key(table, key, &frame.execution(values)).await else {
+        return Ok(None);
+    };
+    let key: Vec<_> = key.iter().map(ScalarValue::to_array).collect::<Result<_, _>>()?;
+    tombstone_by_key(frame, table, &key, role).await
+}
+
+/// Counts a write, and returns true if it may reserve rows by their primary key alone.
+pub(crate) fn may_take_by_key(table: &Table, writer: &Writer) -> bool {
+    !table.columns.keys.iter().any(|own| own.nulls_not_distinct)
+        && writer.may_assume_free_row(table)
+}
+
+/// Returns the tombstone for the rows with these values in the columns of the primary key; `None` if they need several.
+pub(crate) async fn tombstone_by_key(
+    frame: &Frame,
+    table: &Arc<Table>,
+    key: &[ArrayRef],
+    role: TombstoneRole,
+) -> Result<Option<(Chunk, Tombstone)>, Error> {
+    let (mut by, mut columns) = (key_positions(table), place_columns(table));
+    let count = key.first().map_or(0, |values| values.len());
+    columns.sort_unstable();
+    columns.dedup();
+    // A key with NULL is no place.
+    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+    for at in &columns {
+        let field = table.columns.columns.get(*at).expect("it is a column's position").to_field();
+        arrays.push(match by.iter().zip(key).find(|(own, _)| *own == at) {
+            Some((_, values)) => Arc::clone(values),
+            None => new_null_array(field.data_type(), count),
+        });
+        fields.push(field.with_nullable(true));
+    }
+    by.sort_unstable();
+    let batches = vec![RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?];
+    let mut all = tombstones::taking(frame, table, &Matched { batches, columns, by }).await?;
+    let Some((chunk, taking)) = all.pop().filter(|_| all.is_empty()) else { return Ok(None) };
+    let tombstone = match role {
+        TombstoneRole::Lock(_) => Tombstone {
+            scope: taking.scope,
+            ..Tombstone::reserving(taking.snapshot, taking.touched)
+        },
+        _ => taking,
+    };
+    Ok(Some((chunk, Tombstone { role, ..tombstone })))
 }

@@ -5,10 +5,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use hypertide_distributed::lookup::keyed_rows::ColumnOrder;
 use hypertide_planner::{
-    compiled_expression::CompiledQuery, query_task::on_query_threads,
-    row_condition::CompiledCondition, row_program::RowProgram,
+    compiled_expression::CompiledQuery, query_task::on_query_threads, row_program::RowProgram,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{binder::statement::BoundStatement, pg_types::pg_type::PgType};
@@ -51,22 +49,8 @@ pub(crate) struct PartPrograms {
     pub(crate) update: Option<Arc<CompiledQuery>>,
     pub(crate) returning: Option<RowProgram>,
     pub(crate) point: Option<Arc<PointProgram>>,
-    /// True if its expressions, rules and triggers read no other rows than those that the statement changes or locks.
-    pub(crate) reads_only_matches: bool,
     /// The key of the only row that it locks.
     pub(crate) locked_key: Option<RowKey>,
-    pub(crate) search: Option<Arc<RowSearch>>,
-}
-
-/// The way in which an index finds the rows that a part changes or locks, in an ordinary table with a primary key.
-#[derive(Debug)]
-pub(crate) struct RowSearch {
-    /// The whole condition; `None` if there is none, or if a data node cannot test it.
-    pub(crate) condition: Option<CompiledCondition>,
-    /// True if the lookup of the source finds no other rows.
-    pub(crate) is_exact: bool,
-    /// The order of a locking query; `None` if it has expressions.
-    pub(crate) order: Option<Vec<ColumnOrder>>,
 }
 
 impl StatementHit {

@@ -55,13 +55,7 @@ impl Writer {
     }
 
     /// Notes a reply, before the parts that it acknowledges.
-    pub(in crate::writer) fn note_sync(
-        &mut self,
-        rid: Rid,
-        sync: SyncRequest,
-        boot: u64,
-        has_parts: bool,
-    ) {
+    pub(super) fn note_sync(&mut self, rid: Rid, sync: SyncRequest, boot: u64, has_parts: bool) {
         match has_parts && sync == SyncRequest::Deferred {
             true => self.syncs.accepted_at.insert(rid, Instant::now()),
             false => self.syncs.accepted_at.remove(&rid),

@@ -10,15 +10,12 @@
 
 use std::{future::ready, slice, sync::Arc, time::Instant};
 
-use bytes::Bytes;
 use futures::future::join;
-use hypertide_distributed::lookup::reservation::{
-    CarriedParts, CarriedReply, CarriedReservation, WaitingReservation,
-};
+use hypertide_distributed::lookup::reservation::{CarriedReservation, WaitingReservation};
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::{ChunkId, Rid},
-    wire::query::RowCondition,
+    wire::{query::RowCondition, storage::PrepareReply},
 };
 use hypertide_runtime::Error;
 use hypertide_storage::Tombstone;
@@ -108,10 +105,9 @@ impl Writer {
         });
         let (numbers, parts): (Vec<_>, Vec<_>) = in_memory.unzip();
         let sync = self.choose_sync(parts.iter());
-        let (reply, answer) = oneshot::channel::<CarriedReply>();
+        let (reply, answer) = oneshot::channel::<PrepareReply>();
         self.under_way.spawn(async move {
-            let prepared = answer.await.ok().and_then(|reply| reply.prepared);
-            let outcome = prepared.map(|reply| reply.boot).ok_or_else(|| Refused {
+            let outcome = answer.await.map(|reply| reply.boot).map_err(|_| Refused {
                 transient: true,
                 reserved: false,
                 error: Error::of("57P03", "the lookup has not reserved its row"),
@@ -120,13 +116,7 @@ impl Writer {
         });
         let shipment = Shipment { txn: self.txn.id(), rid, parts, absent_keys: Vec::new(), sync };
         let prepare = request(&self.context, shipment, deadline);
-        let replicas = vec![CarriedParts { node: rid.node, prepare, reply }];
-        CarriedReservation {
-            table: table.id,
-            condition: Some(condition),
-            selection: Bytes::new(),
-            replicas,
-        }
+        CarriedReservation { table: table.id, node: rid.node, condition, prepare, reply }
     }
 
     fn first_delivery(&self, numbers: Vec<(ChunkId, u32)>) -> Vec<(ChunkId, u32)> {

@@ -1,7 +1,7 @@
 //! A model of coordinators that defer their syncs, around the real [`UnsyncedDisks`] and the real replicas of one chunk.
 //!
 //! Each write goes to all replicas at once. Requests and replies overtake each other, and a power cut takes the unsynced end of
-//! a journal. A replica that makes a part of the rows that it finds may find others than its coordinator. The properties:
+//! a journal. The properties:
 //!
 //! - *exclusion*: nobody commits over a change that its snapshot lacks, or over a lock that ended while it held the row itself;
 //! - *same parts*: each replica commits exactly the parts that are not void, also if its power fails just before the decision.
@@ -34,7 +34,6 @@ enum SyncRule {
     SyncCoversOnlyEarlierAcks,
     ResentPartKeepsItsSnapshot,
     LocksCountAfterRestart,
-    FoundPartIsCompared,
 }
 
 enum JournalEntry {
@@ -207,15 +206,6 @@ impl SyncWorld {
         }
     }
 
-    /// Lets one replica find another row than the coordinator, for the reservation that was just sent.
-    fn find_other_row(&mut self) {
-        let at = self.calls.len() - self.random.random_range(1..=NODES);
-        let part = self.calls[at].parts.last_mut().unwrap();
-        let mut other = part.tombstone.clone().unwrap();
-        other.touched.iter_mut().flatten().for_each(|place| *place ^= 1);
-        *part = build_part(part.key, Epoch(0), other);
-    }
-
     /// Lets a node take a request, or its coordinator the reply.
     fn advance_call(&mut self) {
         let mut call = self.calls.swap_remove(self.random.random_range(0..self.calls.len()));
@@ -234,16 +224,8 @@ impl SyncWorld {
             call.sync = self.sessions[call.session].unsynced.sync_all();
         }
         let voids_acks = self.keeps(SyncRule::RestartVoidsAcks);
-        let compares = self.keeps(SyncRule::FoundPartIsCompared);
         let last = self.last_csn();
         let session = &mut self.sessions[call.session];
-        let differs = |part: &Arc<Rows>| {
-            let own = session.parts.get(&part.key.number);
-            own.is_some_and(|own| own.encode().unwrap().hash != part.hash)
-        };
-        if compares && call.parts.iter().any(differs) {
-            return session.undo_last();
-        }
         if session.unsynced.note_reply(rid_of(call.node), call.sync, boot) && voids_acks {
             session.acks[call.node].clear();
             session.restarted.insert(call.node);
@@ -323,9 +305,6 @@ impl SyncWorld {
                     Tombstone { role, ..Tombstone::reserving(self.last_csn(), places) };
                 self.sessions[at].push(reservation);
                 self.send(at, SyncRequest::Deferred);
-                if self.random.random_ratio(1, 8) {
-                    self.find_other_row();
-                }
             }
             0..11 => self.send(at, self.sessions[at].unsynced.sync_all()),
             11..25 => self.try_commit(at)?,
@@ -368,7 +347,6 @@ fn each_rule_of_syncs_is_needed() {
         (SyncRule::SyncCoversOnlyEarlierAcks, "same parts"),
         (SyncRule::ResentPartKeepsItsSnapshot, "exclusion"),
         (SyncRule::LocksCountAfterRestart, "exclusion"),
-        (SyncRule::FoundPartIsCompared, "same parts"),
     ] {
         let is_violated = |seed| SyncWorld::new(Some(rule), seed).run() == Err(property);
         assert!((0..20 * SEEDS).any(is_violated), "{rule:?}");
