@@ -1,6 +1,6 @@
 //! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+mod random_blocks;
 
 use super::cluster::Cluster;
 use crate::Session;
@@ -433,93 +433,6 @@ fn a_buffered_row_holds_its_key_and_outlasts_a_statement_that_runs_again() {
     assert_eq!(must(&cluster, &mut third, figures), "amount|count\n2|2\nSELECT 1\n");
 }
 
-fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
-    let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(47) {
-        0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
-        4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
-        5 => format!(
-            "INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT (id) DO UPDATE SET amount = {other}"
-        ),
-        6..9 => format!("INSERT INTO child VALUES ({id}, {other}, NULL)"),
-        9 => format!("INSERT INTO child VALUES ({id}, NULL, {other}), ({other}, NULL, {third})"),
-        10 | 11 => format!("UPDATE parent SET amount = 10 / ({other} - amount) WHERE id = {id}"),
-        12 => format!("UPDATE parent SET name = 'n{other}' WHERE id = {id}"),
-        13 => format!("UPDATE parent SET id = {other} WHERE id = {id}"),
-        14 | 15 => format!("DELETE FROM parent WHERE id = {id}"),
-        16 | 17 => format!("DELETE FROM child WHERE id IN ({id}, {other}, {third})"),
-        18 => format!("INSERT INTO log VALUES ({id})"),
-        19 | 20 => format!("UPDATE child SET parent = {other} WHERE id = {id}"),
-        21 => format!(
-            "UPDATE child SET sibling = nullif({other}, 1 / {third}) WHERE id = {id} RETURNING *"
-        ),
-        22 => format!("UPDATE child SET parent = NULL WHERE id = {id} AND parent < {other}"),
-        23 => format!("DELETE FROM child WHERE id = {id} RETURNING parent"),
-        24 => format!(
-            "UPDATE child SET parent = (SELECT parent FROM child WHERE id = {other}) WHERE id = {id}"
-        ),
-        25 => format!("SELECT * FROM parent WHERE id = {id} FOR UPDATE"),
-        26 | 27 => format!("INSERT INTO device VALUES ({id}, {other}, {third})"),
-        28..31 => format!("UPDATE device SET n = {other} WHERE id = {id} RETURNING *"),
-        31 => format!("DELETE FROM device WHERE id = {id}"),
-        32..36 => format!(
-            "INSERT INTO seen VALUES ({id}, {third}) ON CONFLICT (id) DO UPDATE SET n = seen.n + excluded.n RETURNING n, xmax = 0"
-        ),
-        36 => format!(
-            "INSERT INTO seen VALUES ({id}, 0), ({other}, 1) ON CONFLICT (id) DO UPDATE SET n = excluded.n + 9 / {third} RETURNING *"
-        ),
-        37 => format!("DELETE FROM seen WHERE id = {id}"),
-        38 | 39 => format!("UPDATE device SET tag = {other} WHERE id = {id}"),
-        40 | 41 => format!(
-            "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (id) DO UPDATE SET name = excluded.name WHERE parent.amount > 3"
-        ),
-        42 | 43 => format!(
-            "UPDATE seen SET n = n + 1 WHERE id = {id} AND n / {third} <> {other} RETURNING n"
-        ),
-        44 => format!("UPDATE device SET n = {third} WHERE id = {id} AND n <> {other}"),
-        45 => format!("SELECT * FROM parent WHERE id = {id} AND name <> 'n{other}' FOR UPDATE"),
-        _ => "SELECT * FROM parent ORDER BY id".to_owned(),
-    }
-}
-
-/// The statements of a block must give what they give as transactions of their own, which buffer and remember nothing.
-#[test]
-fn random_blocks_give_the_answers_of_single_statements() {
-    let (blocks, mut in_block) = start(2);
-    let (singles, mut alone) = start(1);
-    let mut draws = 0_u64;
-    let mut below = |end| {
-        draws += 1;
-        xxh3_64_with_seed(&draws.to_le_bytes(), 2) % end
-    };
-    must(&blocks, &mut in_block, "BEGIN");
-    for step in 1..=800 {
-        let sql = random_statement(&mut below);
-        let expected = singles.run(&mut alone, &sql);
-        assert!(!expected.contains("XX000"), "{sql}: {expected}");
-        // A savepoint empties the buffer, so a statement that succeeds gets none.
-        let fails = expected.contains("ERROR");
-        if fails && below(2) == 0 {
-            continue;
-        } else if fails {
-            must(&blocks, &mut in_block, "SAVEPOINT s");
-        }
-        assert_eq!(blocks.run(&mut in_block, &sql), expected, "step {step}: {sql}");
-        if fails {
-            must(&blocks, &mut in_block, "ROLLBACK TO s");
-        }
-        if below(25) == 0 {
-            ["COMMIT", "BEGIN"].iter().for_each(|sql| _ = must(&blocks, &mut in_block, sql));
-        }
-    }
-    must(&blocks, &mut in_block, "COMMIT");
-    for sql in ["parent", "child", "log", "device", "seen"]
-        .map(|table| format!("SELECT * FROM {table} ORDER BY id"))
-    {
-        assert_eq!(must(&blocks, &mut in_block, &sql), must(&singles, &mut alone, &sql));
-    }
-}
-
 #[test]
 fn a_key_that_the_block_has_removed_is_no_parent() {
     let (cluster, mut session) = start(1);
@@ -583,4 +496,24 @@ fn cut_power_in_blocks(further: &str) {
     let _node = cluster.cut_power(node);
     let rows = must(&cluster, &mut other, "SELECT * FROM t ORDER BY id");
     assert_eq!(rows, "id|n\n-2|0\n-1|0\n1|1\n2|1\n3|10\nSELECT 5\n");
+}
+
+#[test]
+fn all_paths_reserve_the_same_place_for_a_renamed_key() {
+    let cluster = Cluster::start(2);
+    let mut session = cluster.session();
+    for sql in [
+        "CREATE TABLE t (old int PRIMARY KEY, mail text UNIQUE, n int)",
+        "INSERT INTO t SELECT n, 'm' || n, 0 FROM generate_series(1, 5) n",
+        "ALTER TABLE t RENAME old TO id",
+        "BEGIN",
+        "UPDATE t SET n = 1 WHERE id = 1",
+        "UPDATE t SET n = 1 WHERE mail = 'm2'",
+        "DELETE FROM t WHERE id = 3 AND n = 0",
+        "SELECT FROM t WHERE id = 4 FOR UPDATE",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    let free = must(&cluster, &mut cluster.session(), "SELECT id FROM t FOR UPDATE SKIP LOCKED");
+    assert_eq!(free, "id\n5\nSELECT 1\n");
 }
