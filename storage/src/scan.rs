@@ -199,6 +199,8 @@ pub struct Scan {
     best: Option<BestRows>,
     sampler: Option<RowSampler>,
     lookups: Arc<[IndexLookup]>,
+    /// For each OR, the lookups of its branches.
+    branches: Vec<Arc<[Vec<IndexLookup>]>>,
     has_built_index: bool,
     stats: ScanStats,
     ended: bool,
@@ -235,6 +237,7 @@ impl Scan {
             best: None,
             sampler: None,
             lookups: Arc::default(),
+            branches: Vec::new(),
             has_built_index: false,
             stats,
             ended: false,

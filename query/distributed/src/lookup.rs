@@ -64,6 +64,8 @@ pub struct LookupShape {
 pub struct WantedRows {
     /// Tests that each row passes, with the positions of their keys.
     pub tests: Vec<(usize, Test)>,
+    /// The branches of an OR, if there is one. Each row also passes all tests of some branch.
+    pub branches: Vec<Vec<(usize, Test)>>,
     /// Number of rows that suffice. If there is an order, they are its first ones and their ties.
     pub first: Option<usize>,
     /// The order, unless the scan has one.

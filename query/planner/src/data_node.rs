@@ -177,11 +177,10 @@ impl FragmentRunner {
         let binding = self.binding_for(request);
         let lookup = self.preparer.lookup(&request.plan)?;
         let LookupRows { wanted, chunks } = LookupRows::decode(&request.scan_rows)?;
-        let scan = lookup.scan_for(&wanted, chunks)?;
-        let (scan, chunks) = bind(&scan, &binding).map_err(|error| rpc_error(&error))?;
-        self.resolve(&chunks, request).await?;
+        lookup.check(&wanted)?;
+        self.resolve(&chunks.iter().map(|own| (own.id, own.last)).collect(), request).await?;
         let started = Instant::now();
-        let rows = lookup.collect(scan, &wanted, &self.context).await;
+        let rows = lookup.find(&wanted, &chunks, &binding, &self.context).await;
         let Some(rows) = rows.map_err(|error| rpc_error(&error))? else {
             return Ok((ExecuteReply::default(), false));
         };

@@ -14,6 +14,7 @@ mod data_node;
 mod filtered_scan;
 mod first_chunks;
 pub mod gap_fill;
+mod implied_tests;
 mod plan_cache;
 mod plan_failover;
 pub mod prune;

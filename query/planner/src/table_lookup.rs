@@ -182,9 +182,16 @@ impl TableLookup {
             tests.filter_map(|(key, _)| self.index_of(*key))
         };
         let mut used: BTreeSet<&str> = by_tests(IndexLookup::is_selective).collect();
+        let indexes = wanted
+            .branches
+            .iter()
+            .map(|tests| tests.iter().filter_map(|(key, _)| self.index_of(*key)));
+        if indexes.clone().all(|mut names| names.next().is_some()) {
+            used.extend(indexes.flatten());
+        }
         if used.is_empty() {
             used.extend(self.order_index.as_deref().filter(|_| wanted.first.is_some()));
-            used.extend(by_tests(IndexLookup::supports));
+            used.extend(by_tests(|_| true));
         }
         let is_narrow = wanted.first.is_some()
             || !used.is_empty()

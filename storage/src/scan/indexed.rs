@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cmp::Ordering, ops::Range, sync::Arc};
 
-use hypertide_proto::predicate::{Test, Value};
+use hypertide_proto::predicate::{Test, Value, Zone};
 
 use super::{Scan, are_all};
 use crate::{
@@ -46,22 +46,28 @@ impl IndexLookup {
         Self { key, tests, with_nulls: false }
     }
 
-    /// Returns true if an index can find the rows that pass a test.
-    #[must_use]
-    pub const fn supports(test: &Test) -> bool {
-        !matches!(test, Test::IsNull | Test::IsNotNull)
-    }
-
-    /// Like [`Self::supports`], but false for a boolean: most rows may well pass.
+    /// Returns false for a test for NULL or a boolean, which most rows may well pass.
     #[must_use]
     pub fn is_selective(test: &Test) -> bool {
-        Self::supports(test) && !matches!(exact::values_of(test), [Value::Bool(_), ..])
+        !matches!(test, Test::IsNull | Test::IsNotNull)
+            && !matches!(exact::values_of(test), [Value::Bool(_), ..])
     }
 
     /// Returns true if one of the tests lists values other than booleans.
     #[must_use]
     pub fn has_list(&self) -> bool {
         self.tests.iter().any(|test| matches!(test, Test::In(_)) && Self::is_selective(test))
+    }
+
+    /// Returns true if it only tests a column for NULL, and too many rows pass for an index to be of use.
+    fn is_common_in(&self, segment: &Segment) -> bool {
+        let passing = |zone: Zone<'_>| match self.tests.as_slice() {
+            [Test::IsNull] => zone.nulls,
+            [Test::IsNotNull] => zone.rows - zone.nulls,
+            _ => 0,
+        };
+        let zone = self.key.column().and_then(|column| segment.zone(column));
+        zone.map_or(0, passing) > found_rows_max(segment) as u64
     }
 
     fn needed_key(&self) -> Cow<'_, IndexKey> {
@@ -96,6 +102,13 @@ impl Scan {
         self
     }
 
+    /// Like [`Self::with_lookups`] for an OR: the reader needs only the rows that pass all lookups of some branch.
+    #[must_use]
+    pub fn with_branches(mut self, branches: Vec<Vec<IndexLookup>>) -> Self {
+        self.branches.push(branches.into());
+        self
+    }
+
     /// Guesses by indexes a test that `count` of the first rows of a lookup pass, and few others. Its key must be [for an
     /// order](IndexKey::for_order_of). The reader must verify that enough of them are visible. Returns `None` if zone maps find these
     /// rows, or if an index is missing.
@@ -125,17 +138,45 @@ impl Scan {
         })
     }
 
-    /// Returns the rows of a segment that may pass all lookups.
+    /// Returns the rows of a segment that may pass all lookups and ORs.
     pub(super) fn look_up(&mut self, segment: &Arc<Segment>) -> IndexedRows {
-        let most = FEW_ROWS.max(segment.rows() as usize / FOUND_SHARE);
+        let mut found = self.intersect(segment, &Arc::clone(&self.lookups));
+        for branches in self.branches.clone() {
+            if matches!(&found, IndexedRows::Listed(rows) if rows.len() <= 1) {
+                break;
+            }
+            let Some(mut rows) = self.unite(segment, &branches) else { continue };
+            if let IndexedRows::Listed(earlier) = &found {
+                rows.retain(|row| earlier.binary_search(row).is_ok());
+            }
+            found = IndexedRows::Listed(rows.into());
+        }
+        found
+    }
+
+    /// Returns the sorted rows that may pass a branch; `None` if they may be many.
+    fn unite(&mut self, segment: &Arc<Segment>, branches: &[Vec<IndexLookup>]) -> Option<Vec<u32>> {
+        let mut all = Vec::new();
+        for lookups in branches {
+            let IndexedRows::Listed(rows) = self.intersect(segment, lookups) else { return None };
+            all.extend_from_slice(&rows);
+            (all.len() <= found_rows_max(segment)).then_some(())?;
+        }
+        all.sort_unstable();
+        all.dedup();
+        Some(all)
+    }
+
+    fn intersect(&mut self, segment: &Arc<Segment>, lookups: &[IndexLookup]) -> IndexedRows {
+        let most = found_rows_max(segment);
         let mut found: Option<Vec<u32>> = None;
         let mut unlisted = IndexedRows::Unknown;
-        for lookup in Arc::clone(&self.lookups).iter() {
+        for lookup in lookups {
             // Testing few rows costs less than computing an expression for all, or listing all with a boolean.
             let is_narrowed = found.is_some() || matches!(unlisted, IndexedRows::InFewBlocks);
             let is_costly = lookup.key.column().is_none()
                 || !lookup.tests.iter().any(IndexLookup::is_selective);
-            if is_narrowed && is_costly {
+            if (is_narrowed && is_costly) || lookup.is_common_in(segment) {
                 continue;
             }
             if self.is_decided_by_zones(segment, lookup) {
@@ -191,6 +232,10 @@ impl Scan {
             }
         }
     }
+}
+
+fn found_rows_max(segment: &Segment) -> usize {
+    FEW_ROWS.max(segment.rows() as usize / FOUND_SHARE)
 }
 
 /// Returns true if the values of few blocks overlap those of the next one, as for a serial key.

@@ -95,7 +95,8 @@ impl ValueIndex {
     /// Returns the sorted rows that may pass all tests, and perhaps those with NULL; `None` if there are over `most`, or if no test
     /// fits the values.
     pub(crate) fn find(&self, tests: &[Test], with_nulls: bool, most: usize) -> Option<Vec<u32>> {
-        let null_rows: &[u32] = if with_nulls { &self.null_rows } else { &[] };
+        let has_nulls = with_nulls || tests.contains(&Test::IsNull);
+        let null_rows: &[u32] = if has_nulls { &self.null_rows } else { &[] };
         let mut rows = (null_rows.len() <= most).then(|| null_rows.to_vec())?;
         for range in self.ranges_of(tests)? {
             let entries = self.entries_in(range);
@@ -111,6 +112,9 @@ impl ValueIndex {
 
     /// Returns the numbers of the first list among the tests, or else the range that all comparisons leave.
     fn ranges_of(&self, tests: &[Test]) -> Option<Vec<RangeInclusive<i128>>> {
+        if tests.contains(&Test::IsNull) {
+            return Some(Vec::new());
+        }
         if let Some(list) = tests.iter().find(|test| matches!(test, Test::In(_))) {
             let numbers = exact::values_of(list).iter().map(|value| self.number_of(value));
             return numbers.map(|number| Some(number?..=number?)).collect();
@@ -120,6 +124,7 @@ impl ValueIndex {
 
     fn range_of(&self, tests: &[Test]) -> Option<RangeInclusive<i128>> {
         let bounds = tests.iter().filter_map(|test| match (self.kind, &self.splitters, test) {
+            (.., Test::IsNotNull) => Some((i128::MIN, i128::MAX)),
             (ValueKind::Number, ..) => match exact::values_of(test) {
                 [Value::Int(bound)] => exact::bounds(test, &[*bound]),
                 _ => None,
@@ -320,6 +325,8 @@ mod tests {
             value().prop_map(Test::Gt),
             value().prop_map(Test::GtEq),
             prop::collection::vec(value(), 0..3).prop_map(Test::In),
+            Just(Test::IsNull),
+            Just(Test::IsNotNull),
         ]
     }
 

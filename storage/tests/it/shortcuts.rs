@@ -168,7 +168,7 @@ fn lookups_of(terms: &[Term]) -> Vec<IndexLookup> {
         key: IndexKey::of_column(&term.column),
         tests: vec![term.test.clone()],
     };
-    terms.iter().filter(|term| IndexLookup::supports(&term.test)).map(lookup).collect()
+    terms.iter().map(lookup).collect()
 }
 
 /// Returns a lookup of the row at a time by its trace in capitals. The key fails for the rows of `failing`.

@@ -1,6 +1,6 @@
 //! The indexes of an ordinary table, and the lookups by which a scan uses them.
 //!
-//! Data nodes index each element by itself, and intersect the rows that several of them find. An index has all rows, whatever its
+//! Data nodes index each element by itself, and intersect or unite the rows that several of them find. An index has all rows, whatever its
 //! predicate. For an element that is an expression, they index the query's own expression over the same columns, so the answer
 //! does not depend on whether the two are equal.
 
@@ -8,7 +8,6 @@ pub(super) mod scan_expression;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
 use hypertide_proto::{
     predicate::{Predicate, Term, Test},
@@ -16,10 +15,10 @@ use hypertide_proto::{
     wire::storage::IndexSize,
 };
 use hypertide_sql::{functions::call::key_kernel, pg_types::pg_type::PgType};
-use hypertide_storage::{IndexKey, IndexLookup};
+use hypertide_storage::{IndexKey, IndexLookup, Scan};
 use serde::{Deserialize, Serialize};
 
-use self::scan_expression::ExpressionKey;
+use self::scan_expression::{ExpressionKey, ExpressionLookup};
 use super::ScanSpec;
 
 /// One in this number of rows is expected to have a value of an index that is not unique, as in PostgreSQL without statistics.
@@ -149,12 +148,15 @@ impl ScanSpec {
 
     /// Returns the names of the indexes that the scan may use.
     pub fn used_indexes(&self) -> Vec<&str> {
-        let by_terms = |is_counted: fn(&Test) -> bool| {
+        let by_tests = |is_counted: fn(&Test) -> bool| {
             let terms = self.predicate.terms.iter().filter(move |term| is_counted(&term.test));
-            terms.filter_map(|term| self.index_on(&term.column))
+            let lookups = self.expression_lookups.iter().filter(move |own| is_counted(&own.test));
+            let of_terms = terms.filter_map(|term| self.index_on(&term.column));
+            of_terms.chain(lookups.filter_map(|own| self.index_for(&own.key)))
         };
-        let mut names: BTreeSet<_> = by_terms(IndexLookup::is_selective).collect();
-        names.extend(self.expression_lookups.iter().filter_map(|own| self.index_for(&own.key)));
+        let mut names: BTreeSet<_> = by_tests(IndexLookup::is_selective).collect();
+        let branches = self.indexed_branches().flatten();
+        names.extend(branches.flatten().filter_map(|own| self.index_for(&own.key)));
         names.extend(self.key_filters.iter().filter_map(|filter| match &filter.expression {
             Some(key) => self.index_for(key),
             None => self.index_on(&filter.column),
@@ -163,32 +165,57 @@ impl ScanSpec {
             let order = self.order.as_ref().filter(|order| order.rows.is_some());
             names.extend(order.and_then(|order| self.index_on(&order.column)));
             names.extend(self.expression_order.as_ref().and_then(|own| self.index_for(&own.key)));
-            names.extend(by_terms(IndexLookup::supports));
+            names.extend(by_tests(|_| true));
         }
         names.into_iter().collect()
     }
 
-    /// Returns the lookups of a scan whose columns have the names of the chunk store.
+    /// Returns the branches of each OR that has an index for all of them.
+    fn indexed_branches(&self) -> impl Iterator<Item = &[Vec<ExpressionLookup>]> {
+        self.branch_lookups.iter().map(AsRef::as_ref).filter(|branches| {
+            branches.iter().all(|all| all.iter().any(|own| self.index_for(&own.key).is_some()))
+        })
+    }
+
+    /// Returns the lookups in indexed columns as terms, with the names of the chunk store.
+    pub(super) fn implied_terms(&self) -> impl Iterator<Item = Term> {
+        self.expression_lookups.iter().filter_map(|ExpressionLookup { key, test }| {
+            (!key.is_computed() && self.index_for(key).is_some()).then_some(())?;
+            Some(Term { column: key.value.stored_names().next()?, test: test.clone() })
+        })
+    }
+
+    /// Lets a scan use the indexes. The columns must have the names of the chunk store.
+    pub(super) fn add_lookups(&self, scan: Scan) -> Scan {
+        self.indexed_branches().fold(scan.with_lookups(self.index_lookups()), |scan, branches| {
+            scan.with_branches(branches.iter().map(|own| self.group_tests(&[], own)).collect())
+        })
+    }
+
+    /// Returns the lookups that all rows of such a scan pass.
     pub(super) fn index_lookups(&self) -> Vec<IndexLookup> {
-        let is_indexed = |term: &&Term| {
-            self.index_on_stored(&term.column).is_some() && IndexLookup::supports(&term.test)
-        };
-        let terms = || self.predicate.terms.iter().filter(is_indexed);
-        let columns: BTreeSet<&String> = terms().map(|term| &term.column).collect();
-        let lookups = columns.into_iter().map(|column| {
-            let tests = terms().filter(|term| term.column == *column).map(|term| term.test.clone());
-            IndexLookup::new(IndexKey::of_column(column), tests.collect())
-        });
-        let mut computed: BTreeMap<&Bytes, IndexLookup> = BTreeMap::new();
-        for own in &self.expression_lookups {
-            let untested = || IndexLookup::new(own.key.to_index_key(), Vec::new());
-            computed
-                .entry(&own.key.definition)
+        self.group_tests(&self.predicate.terms, &self.expression_lookups)
+    }
+
+    /// Returns one lookup for each indexed value, the cheap and selective ones first.
+    fn group_tests(&self, terms: &[Term], lookups: &[ExpressionLookup]) -> Vec<IndexLookup> {
+        let mut by_key: BTreeMap<(&[u8], &str), IndexLookup> = BTreeMap::new();
+        for term in terms.iter().filter(|term| self.index_on_stored(&term.column).is_some()) {
+            let untested = || IndexLookup::new(IndexKey::of_column(&term.column), Vec::new());
+            by_key
+                .entry((&[], &term.column))
                 .or_insert_with(untested)
                 .tests
-                .push(own.test.clone());
+                .push(term.test.clone());
         }
-        let mut all: Vec<_> = lookups.chain(computed.into_values()).collect();
+        for ExpressionLookup { key, test } in lookups {
+            if let Some(first) = self.index_for(key).and(key.value.columns.first()) {
+                let untested = || IndexLookup::new(key.to_index_key(), Vec::new());
+                let name = (key.definition.as_ref(), first.stored_name());
+                by_key.entry(name).or_insert_with(untested).tests.push(test.clone());
+            }
+        }
+        let mut all: Vec<_> = by_key.into_values().collect();
         all.sort_by_key(|own| !own.tests.iter().any(IndexLookup::is_selective));
         all
     }

@@ -294,6 +294,7 @@ impl Reader {
         let mut predicate = spec.predicate.clone();
         predicate.terms.extend(self.range_terms(chunk).into_iter().flatten());
         predicate.terms.extend(self.page_terms(chunk)?);
+        predicate.terms.extend(spec.implied_terms());
         let request = ScanRequest {
             chunk: chunk.id,
             last: chunk.last,
@@ -305,7 +306,7 @@ impl Reader {
         let scan = binding.store.scan(request).map_err(store_error)?;
         let scan = scan.knowing(spec.tested_schema()).with_shortcuts(binding.shortcuts);
         let texts = spec.text_conditions.iter().map(TextCondition::to_filter);
-        Ok(scan.with_text_filters(texts.collect()).with_lookups(spec.index_lookups()))
+        Ok(spec.add_lookups(scan.with_text_filters(texts.collect())))
     }
 
     /// Starts the scan of a chunk with everything that lets it skip rows.

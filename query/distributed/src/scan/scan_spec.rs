@@ -139,10 +139,13 @@ pub struct ScanSpec {
     pub text_conditions: Vec<TextCondition>,
     /// The indexes of the table.
     pub indexes: Vec<ScanIndex>,
-    /// Conditions of the filter above that these indexes serve. Each node derives them from that filter.
+    /// Conditions of the filter above that indexes may serve. Each node derives them from that filter.
     #[serde(skip)]
     pub expression_lookups: Vec<ExpressionLookup>,
-    /// The same for the sort above, unless `order` describes it.
+    /// The same for each of its ORs, by branches.
+    #[serde(skip)]
+    pub branch_lookups: Vec<Arc<[Vec<ExpressionLookup>]>>,
+    /// The same for the sort above, unless `order` knows its rows.
     #[serde(skip)]
     pub expression_order: Option<Arc<ExpressionOrder>>,
     /// Further lookups, by the keys of joins on the access node.

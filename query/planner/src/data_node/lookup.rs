@@ -1,32 +1,39 @@
 //! The data node's side of a [lookup](hypertide_distributed::lookup): a scan, the tests of computed keys, and the first rows.
+//! Each branch of an OR has a scan of its own.
 
 use std::sync::Arc;
 
 use arrow::{
-    array::{ArrayRef, BooleanArray, RecordBatch},
+    array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch},
+    buffer::BooleanBuffer,
     compute::{SortOptions, concat_batches, filter_record_batch, kernels::rank::rank},
 };
 use datafusion::{
     common::plan_datafusion_err,
     error::Result,
-    execution::TaskContext,
+    execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::{PhysicalExprRef, expressions::Column},
     physical_plan::{ExecutionPlan, projection::ProjectionExec},
 };
 use futures::TryStreamExt as _;
 use hypertide_distributed::{
-    ChunkScanExec, ExpressionKey, ExpressionLookup, ExpressionOrder, NullOrder, ScanExpression,
-    ScanOrder, ScannedChunk,
+    Binding, ChunkScanExec, ExpressionKey, ExpressionLookup, ExpressionOrder, NullOrder,
+    ScanExpression, ScanOrder, ScannedChunk, bind,
     lookup::{KeyOrder, LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX, WantedRows},
 };
 use hypertide_proto::{
     error::{Code, RpcError},
-    predicate::Term,
+    predicate::{Term, Test},
 };
 use hypertide_sql::{functions::call::comparison_keys, pg_types::pg_type::PgType};
-use hypertide_storage::{IndexLookup, batch::bytes_of, passing};
+use hypertide_storage::{batch::bytes_of, passing};
 
 use crate::rules::{indexed_key, prepare_expression, scan_expression};
+
+/// Number of rows among which a lookup finds the first ones. A plan can stop its scan earlier.
+const SORTED_ROWS_MAX: usize = 1 << 16;
+/// Number of replies that the rows of all branches may fill before they are united.
+const BRANCHES_FACTOR: usize = 4;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -65,33 +72,86 @@ impl DecodedLookup {
         Ok(Self { scan, keys: decoded })
     }
 
-    /// Returns the scan of some chunks for the wanted rows. It may return further rows.
-    pub(super) fn scan_for(
+    /// Refuses a request for keys that the shape lacks.
+    pub(super) fn check(&self, wanted: &WantedRows) -> Result<(), RpcError> {
+        let tests = wanted.tests.iter().chain(wanted.branches.iter().flatten());
+        let mut keys = tests.map(|(key, _)| *key).chain(wanted.order.map(|own| own.key));
+        match keys.all(|key| key < self.keys.len()) {
+            true => Ok(()),
+            false => Err(RpcError::new(Code::Invalid, "the lookup has no such key")),
+        }
+    }
+
+    /// Returns the wanted rows of some chunks; `None` if they are too many.
+    pub(super) async fn find(
         &self,
         wanted: &WantedRows,
-        chunks: Vec<ScannedChunk>,
-    ) -> Result<Plan, RpcError> {
-        let mut spec = self.scan.spec().clone();
-        spec.chunks = chunks;
-        let key_at = |at: usize| {
-            self.keys
-                .get(at)
-                .ok_or_else(|| RpcError::new(Code::Invalid, "the lookup has no such key"))
+        chunks: &[ScannedChunk],
+        binding: &Binding,
+        context: &Arc<TaskContext>,
+    ) -> Result<Option<RecordBatch>> {
+        // The partitions of a scan share its chunks, so the first one alone reads all of them.
+        let start = |wanted: &WantedRows| {
+            bind(&self.scan_for(wanted, chunks), binding)?.0.execute(0, Arc::clone(context))
         };
+        if wanted.branches.is_empty() {
+            return self.collect(start(wanted)?, wanted).await;
+        }
+        let (mut parts, mut count, mut bytes) = (Vec::new(), 0, 0);
+        for branch in &wanted.branches {
+            let tests = [wanted.tests.as_slice(), branch].concat();
+            let own = WantedRows { tests, branches: Vec::new(), ..*wanted };
+            let Some(rows) = self.collect(start(&own)?, &own).await? else { return Ok(None) };
+            count += rows.num_rows();
+            bytes += bytes_of(&rows);
+            if !fits_reply(count / BRANCHES_FACTOR, bytes / BRANCHES_FACTOR) {
+                return Ok(None);
+            }
+            parts.push(rows);
+        }
+        let (rows, _) = self.limit(self.unite(&parts, &wanted.branches)?, wanted)?;
+        Ok(fits_reply(rows.num_rows(), bytes_of(&rows)).then_some(rows))
+    }
+
+    /// Keeps of each branch the rows that pass no earlier one. If that has left out such a row, it has found enough better ones.
+    fn unite(&self, parts: &[RecordBatch], branches: &[Vec<(usize, Test)>]) -> Result<RecordBatch> {
+        let rows = concat_batches(&self.scan.schema(), parts)?;
+        let values = self.keys.iter().map(|key| key.evaluate(&rows));
+        let values: Vec<ArrayRef> = values.collect::<Result<_>>()?;
+        let mut are_new = BooleanBuffer::new_set(rows.num_rows());
+        let mut are_kept = BooleanBufferBuilder::new(rows.num_rows());
+        for (part, tests) in parts.iter().zip(branches) {
+            are_kept.append_buffer(&are_new.slice(are_kept.len(), part.num_rows()));
+            let passed = tests.iter().fold(are_new.clone(), |passed, (key, test)| {
+                &passed & passing(test, values.get(*key).expect("it was checked")).values()
+            });
+            are_new = &are_new ^ &passed;
+        }
+        Ok(filter_record_batch(&rows, &are_kept.finish().into())?)
+    }
+
+    fn key(&self, at: usize) -> &DecodedKey {
+        self.keys.get(at).expect("the request was checked")
+    }
+
+    /// Returns the scan for a request without branches. It may return further rows.
+    fn scan_for(&self, wanted: &WantedRows, chunks: &[ScannedChunk]) -> Plan {
+        let mut spec = self.scan.spec().clone();
+        spec.chunks = chunks.to_vec();
         let mut computed = Vec::new();
         for (at, test) in &wanted.tests {
-            let key = key_at(*at)?;
+            let key = self.key(*at);
             if let Some(column) = key.column.clone() {
                 spec.predicate.terms.push(Term { column, test: test.clone() });
             } else {
                 computed.push((&key.value, test));
-                let indexed = key.indexed.clone().filter(|_| IndexLookup::supports(test));
-                spec.expression_lookups
-                    .extend(indexed.map(|key| ExpressionLookup { key, test: test.clone() }));
+                spec.expression_lookups.extend(
+                    key.indexed.clone().map(|key| ExpressionLookup { key, test: test.clone() }),
+                );
             }
         }
         if let Some(KeyOrder { key, descending, nulls_first }) = wanted.order
-            && let Some((key, rows)) = key_at(key)?.indexed.clone().zip(wanted.first)
+            && let Some((key, rows)) = self.key(key).indexed.clone().zip(wanted.first)
         {
             let conditions =
                 computed.iter().map(|&(value, test)| (value.clone(), test.clone())).collect();
@@ -105,42 +165,41 @@ impl DecodedLookup {
             Some(order) => spec.order = first.map(|_| ScanOrder { rows: first, ..order }),
             None => spec.limit = first.map(|rows| rows as u64),
         }
-        Ok(Arc::new(self.scan.with_similar(spec)))
+        Arc::new(self.scan.with_similar(spec))
     }
 
-    /// Runs a bound scan and returns the wanted rows; `None` if they are too many.
-    pub(super) async fn collect(
+    /// Returns the wanted rows of such a scan; `None` if they are too many.
+    async fn collect(
         &self,
-        scan: Plan,
+        mut batches: SendableRecordBatchStream,
         wanted: &WantedRows,
-        context: &Arc<TaskContext>,
     ) -> Result<Option<RecordBatch>> {
-        let mut found = RecordBatch::new_empty(scan.schema());
-        // The partitions of a scan share its chunks, so the first one alone reads all of them.
-        let mut batches = scan.execute(0, Arc::clone(context))?;
-        while let Some(rows) = batches.try_next().await? {
+        let mut found = RecordBatch::new_empty(batches.schema());
+        let (mut passed, mut is_complete) = (0, false);
+        while !is_complete && let Some(rows) = batches.try_next().await? {
             let rows = self.filter_by_computed_keys(rows, wanted)?;
+            passed += rows.num_rows();
             found = match found.num_rows() {
                 0 => rows,
                 _ => concat_batches(found.schema_ref(), [&found, &rows])?,
             };
-            let mut is_complete = false;
-            if let Some(first) = wanted.first.filter(|first| found.num_rows() >= *first) {
-                let order = self.sort_values(&found, wanted)?;
-                is_complete = order.is_none();
-                found = match order {
-                    Some((values, options)) => keep_first(&found, &values, options, first)?,
-                    None => found.slice(0, first),
-                };
-            }
-            if found.num_rows() > LOOKUP_ROWS_MAX || bytes_of(&found) > LOOKUP_BYTES_MAX {
+            (found, is_complete) = self.limit(found, wanted)?;
+            if passed > SORTED_ROWS_MAX || !fits_reply(found.num_rows(), bytes_of(&found)) {
                 return Ok(None);
-            }
-            if is_complete {
-                break;
             }
         }
         Ok(Some(found))
+    }
+
+    /// Drops the rows beyond the first ones. Also returns true if no further row is of use.
+    fn limit(&self, rows: RecordBatch, wanted: &WantedRows) -> Result<(RecordBatch, bool)> {
+        let Some(first) = wanted.first.filter(|first| rows.num_rows() >= *first) else {
+            return Ok((rows, false));
+        };
+        Ok(match self.sort_values(&rows, wanted)? {
+            Some((values, options)) => (keep_first(&rows, &values, options, first)?, false),
+            None => (rows.slice(0, first), true),
+        })
     }
 
     /// Returns the values by which rows are ordered; `None` if any will do.
@@ -150,8 +209,7 @@ impl DecodedLookup {
         wanted: &WantedRows,
     ) -> Result<Option<(ArrayRef, SortOptions)>> {
         if let Some(KeyOrder { key, descending, nulls_first }) = wanted.order {
-            let key = &self.keys.get(key).expect("the scan was made for this key").expression;
-            let values = key.evaluate(rows)?.into_array_of_size(rows.num_rows())?;
+            let values = self.key(key).evaluate(rows)?;
             return Ok(Some((values, SortOptions { descending, nulls_first })));
         }
         let Some(order) = &self.scan.spec().order else { return Ok(None) };
@@ -165,15 +223,23 @@ impl DecodedLookup {
         wanted: &WantedRows,
     ) -> Result<RecordBatch> {
         for (key, test) in &wanted.tests {
-            if let Some(DecodedKey { expression: key, column: None, .. }) = self.keys.get(*key)
-                && rows.num_rows() > 0
-            {
-                let values = key.evaluate(&rows)?.into_array_of_size(rows.num_rows())?;
-                rows = filter_record_batch(&rows, &passing(test, &values))?;
+            let key = self.key(*key);
+            if key.column.is_none() && rows.num_rows() > 0 {
+                rows = filter_record_batch(&rows, &passing(test, &key.evaluate(&rows)?))?;
             }
         }
         Ok(rows)
     }
+}
+
+impl DecodedKey {
+    fn evaluate(&self, rows: &RecordBatch) -> Result<ArrayRef> {
+        self.expression.evaluate(rows)?.into_array_of_size(rows.num_rows())
+    }
+}
+
+const fn fits_reply(rows: usize, bytes: usize) -> bool {
+    rows <= LOOKUP_ROWS_MAX && bytes <= LOOKUP_BYTES_MAX
 }
 
 /// Returns the first `count` rows in an order, and those that tie with the last one.

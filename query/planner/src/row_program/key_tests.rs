@@ -15,6 +15,7 @@ use super::{
     steps::{Pipeline, ProgramRows, ProgramRun, TypedValue},
 };
 use crate::{
+    implied_tests::PrefixMatch,
     stored_table::StoredTable,
     table_lookup::{as_key, check_count, comparable, key_values, needs_plan},
 };
@@ -35,8 +36,10 @@ pub(super) enum TestValues {
     /// An array, with the type of its elements.
     Elements(TypedValue),
     Subquery(Pipeline, PgType),
-    /// A value of each earlier row. Unlike the others, this test does not replace its condition.
+    /// A value of each earlier row. This test does not replace its condition.
     Joined(TypedValue),
+    /// The range of a pattern. It does not either.
+    Prefix(PrefixMatch, TypedValue),
 }
 
 /// The table of a lookup, at one place in a program.
@@ -57,18 +60,31 @@ pub(super) struct FoundTest<'a> {
 }
 
 impl KeyTest {
-    pub(super) async fn evaluate(
+    /// Computes its values, and adds it to the tests of a request.
+    pub(super) async fn add_to(
         &self,
+        tests: &mut Vec<(usize, Test)>,
         earlier: &ProgramRows,
         run: ProgramRun<'_>,
-    ) -> Result<(usize, Test), Error> {
+    ) -> Result<(), Error> {
         let one = &ProgramRows::ONE;
         let mut keys = Vec::new();
         match &self.values {
-            TestValues::Fixed(test) => return Ok((self.key, test.clone())),
+            TestValues::Fixed(test) => {
+                tests.push((self.key, test.clone()));
+                return Ok(());
+            }
+            TestValues::Prefix(kind, value) => {
+                if let Some(Value::Text(text)) = run.compute_keys(value, one).await?.pop().flatten()
+                {
+                    tests.extend(kind.tests(&text).into_iter().map(|test| (self.key, test)));
+                }
+                return Ok(());
+            }
             TestValues::Bound(test, value) => {
                 if let Some(value) = run.compute_keys(value, one).await?.pop().flatten() {
-                    return Ok((self.key, test(value)));
+                    tests.push((self.key, test(value)));
+                    return Ok(());
                 }
             }
             TestValues::Listed(values) => {
@@ -91,14 +107,15 @@ impl KeyTest {
             }
             TestValues::Joined(value) => keys = run.compute_keys(value, earlier).await?,
         }
-        Ok((self.key, Test::In(keys.into_iter().flatten().collect())))
+        tests.push((self.key, Test::In(keys.into_iter().flatten().collect())));
+        Ok(())
     }
 }
 
 impl TestValues {
     /// Returns true if the test lists values, and so likely has few rows.
     pub(super) const fn is_list(&self) -> bool {
-        !matches!(self, Self::Fixed(_) | Self::Bound(..))
+        !matches!(self, Self::Fixed(_) | Self::Bound(..) | Self::Prefix(..))
     }
 }
 
@@ -159,6 +176,20 @@ impl ProgramCompiler<'_> {
                 .find_map(|own| self.comparison_test(own, table)),
         };
         found.or_else(|| self.test_of(condition, truth(true), table))
+    }
+
+    /// Returns the test for the prefix that a condition requires of a text.
+    pub(super) fn find_prefix<'s>(
+        &self,
+        condition: &'s Scalar,
+        table: &TestedTable<'_>,
+    ) -> Option<FoundTest<'s>> {
+        let ScalarKind::Call(procedure, arguments) = &condition.kind else { return None };
+        let [operand, pattern] = arguments.as_slice() else { return None };
+        // The key of a `char(n)` lacks the blanks that a pattern sees.
+        let kind =
+            PrefixMatch::of_kernel(procedure.kernel).filter(|_| operand.pg_type == PgType::TEXT)?;
+        self.test_of(operand, TestValues::Prefix(kind, self.typed_value(pattern, &[])?), table)
     }
 
     fn comparison_test<'s>(

@@ -18,7 +18,7 @@ use arrow::{
 };
 use datafusion::catalog::TableProvider;
 use futures::future::BoxFuture;
-use hypertide_distributed::lookup::{LOOKUP_ROWS_MAX, WantedRows};
+use hypertide_distributed::lookup::LOOKUP_ROWS_MAX;
 use hypertide_proto::predicate::Value;
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -26,7 +26,7 @@ use hypertide_sql::{
 };
 
 use super::{
-    key_tests::KeyTest,
+    lookup_tests::LookupTests,
     operator::OperatorStep,
     recursion::RecursionStep,
     subprogram::{PerRowProgram, SubqueryStep},
@@ -83,7 +83,7 @@ pub(super) struct JoinStep {
 #[derive(Debug)]
 pub(super) enum JoinSource {
     /// A table. It may return only the rows that these counts need.
-    Stored(Box<TableLookup>, Vec<KeyTest>, Option<Box<RowCounts>>),
+    Stored(Box<TableLookup>, LookupTests, Option<Box<RowCounts>>),
     /// A [`RowsTable`].
     Given(Arc<dyn TableProvider>),
     /// The [slot](crate::table_slot) with this number.
@@ -240,10 +240,7 @@ impl JoinSource {
     ) -> Result<(ProgramRows, Option<Vec<RowPair>>), Error> {
         let rows = match self {
             Self::Stored(lookup, tests, counts) => {
-                let mut wanted = WantedRows::default();
-                for test in tests {
-                    wanted.tests.push(test.evaluate(earlier, run).await?);
-                }
+                let mut wanted = tests.evaluate(earlier, run).await?;
                 if earlier.count == 0 {
                     wanted.first = Some(0);
                 } else if let Some(counts) = counts {

@@ -43,7 +43,7 @@ pub struct ExpressionKey {
     pub compares_column: bool,
 }
 
-/// A condition on an expression that an index serves. A filter or join above the scan repeats it.
+/// A condition on an expression that an index may serve. A filter or join above the scan repeats it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExpressionLookup {
     pub key: Arc<ExpressionKey>,
@@ -59,7 +59,7 @@ pub struct EncodedLookup {
     pub test: Test,
 }
 
-/// The order of a sort with a limit above the scan. An index may exclude the other rows.
+/// The order of a sort with a limit, or of `min` or `max`, above the scan. An index may exclude the other rows.
 #[derive(Debug, PartialEq)]
 pub struct ExpressionOrder {
     pub key: Arc<ExpressionKey>,

@@ -22,7 +22,10 @@ impl Reader {
         chunk: &ScannedChunk,
     ) -> Result<Option<Scan>> {
         let spec = &self.spec;
-        let column = spec.order.as_ref().filter(|own| spec.index_on_stored(&own.column).is_some());
+        let column = spec
+            .order
+            .as_ref()
+            .filter(|own| own.rows.is_some() && spec.index_on_stored(&own.column).is_some());
         let expression =
             spec.expression_order.as_ref().filter(|own| spec.index_for(&own.key).is_some());
         let has_list = || spec.index_lookups().iter().any(IndexLookup::has_list);
@@ -90,6 +93,11 @@ impl Reader {
                 };
                 found += passed;
                 if found >= *wanted {
+                    // Another scan reads these NULLs.
+                    if let Some(ScanOrder { column, .. }) = self.order_with_first_nulls() {
+                        return open(&self.spec.with_test(column, Test::IsNotNull), false)
+                            .map(Some);
+                    }
                     // Any comparison of the key rejects NULL.
                     let allows_nulls = range.tests.iter().all(|own| *own == Test::IsNull);
                     return open(&self.spec, options.nulls_first && allows_nulls).map(Some);
@@ -100,8 +108,8 @@ impl Reader {
     }
 
     fn tests_of(&self, column: &str) -> Vec<Test> {
-        let terms = self.spec.predicate.terms.iter().filter(|term| term.column == column);
-        terms.map(|term| term.test.clone()).collect()
+        let terms = self.spec.predicate.terms.iter().cloned().chain(self.spec.implied_terms());
+        terms.filter(|term| term.column == column).map(|term| term.test).collect()
     }
 
     /// Returns the specification of the same rows, with the whole values that some conditions read.

@@ -31,6 +31,14 @@ const QUERIES: &[(&str, &str)] = &[
     ("100 / (id - 3) FROM c WHERE id = #", "1|2|4|3"),
     ("id FROM c WHERE id = 99 AND born > date '2020-01-01' + 1 / #", "1|2|3|0"),
     ("id FROM o WHERE id > # ORDER BY id", "1497|1498|1499|0"),
+    ("id FROM o WHERE id = # OR customer = 7 OR id = 8 ORDER BY 1", "1|2|51|9999"),
+    ("id FROM o WHERE (customer, id) > (#, 1400) ORDER BY customer, id LIMIT 5", "1|7|49|50"),
+    ("id FROM o WHERE (customer, total) IN ((7, #), (14, 2)) ORDER BY 1", "1|2|99"),
+    ("id FROM o WHERE password LIKE # ORDER BY 1", "'p14_'|'p7'|'%99'|''"),
+    (
+        "c.id, o.id FROM c LEFT JOIN o ON o.id = c.id OR o.customer = c.id WHERE c.id < # ORDER BY 1, 2",
+        "3|9|0",
+    ),
     ("name FROM named WHERE number = #", "1|2|4|9"),
     (
         "o.id, c.mail FROM c JOIN o ON c.id = o.customer WHERE o.id BETWEEN # AND 60 ORDER BY 1",
@@ -161,6 +169,7 @@ const CHANGES: &[(&str, &str)] = &[
         "UPDATE o SET password = c.mail FROM c WHERE c.id = o.customer AND o.id = # RETURNING c.id, password",
         "1|2|7",
     ),
+    ("UPDATE o SET total = total + 1 WHERE id = # OR customer = 7", "1|2|51"),
     ("DELETE FROM o WHERE id = #", "20|20|21"),
     ("DELETE FROM o WHERE customer = # AND id < 60 RETURNING id", "14|99|21"),
     (

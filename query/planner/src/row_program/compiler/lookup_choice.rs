@@ -12,13 +12,22 @@ use super::{ColumnLayout, ExpectedRows, JoinChoice, ProgramCompiler, layout_of};
 use crate::{
     context::QueryContext,
     row_program::{
-        key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
-        steps::JoinSource,
+        key_tests::{KeyTest, TestedTable},
+        lookup_tests::{BranchedTests, LookupTests, TestCoverage},
+        steps::{JoinSource, TypedValue},
     },
     rules::gives_order,
     stored_table::StoredTable,
     table_lookup::TableLookup,
 };
+
+/// The conditions of a table, divided between its lookup and the later steps.
+struct ChosenTests {
+    keys: Vec<Expr>,
+    tests: LookupTests,
+    remaining: Vec<Scalar>,
+    paired_by: Option<[TypedValue; 2]>,
+}
 
 impl ProgramCompiler<'_> {
     pub(super) fn choose_lookup(
@@ -35,24 +44,11 @@ impl ProgramCompiler<'_> {
         };
         let names = scan.columns.iter().map(name).collect::<Option<_>>()?;
         let tested = TestedTable { table, columns: &columns, names, earlier };
-        let (mut keys, mut tests) = (Vec::<Expr>::new(), Vec::new());
-        let (mut remaining, mut paired_by) = (Vec::new(), None);
-        for condition in conditions {
-            let is_own = columns.iter().any(|(id, _)| condition.outer_columns().contains(id));
-            let found = is_own.then(|| self.find_test(condition, &tested)).flatten();
-            if found.as_ref().is_none_or(|own| matches!(own.values, TestValues::Joined(_))) {
-                remaining.push(condition.clone());
-            }
-            let Some(FoundTest { operand, key, values }) = found else { continue };
-            if let (TestValues::Joined(value), None) = (&values, &paired_by) {
-                paired_by = Some([value.clone(), self.typed_value(operand, &columns)?]);
-            }
-            tests.push(KeyTest { key: keys.len(), values });
-            keys.push(key);
-        }
         // A scan reads at least one column, and each only once.
         let mut read: BTreeSet<usize> = scan.columns.iter().map(|(_, at)| *at).collect();
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
+        let ChosenTests { mut keys, tests, remaining, paired_by } =
+            self.choose_tests(conditions, &tested, &read)?;
         let limit = limit.filter(|limit| remaining.is_empty() && limit.fetch.is_some());
         let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
         let mut has_order = order.is_some();
@@ -66,12 +62,8 @@ impl ProgramCompiler<'_> {
         has_order |= by_key.is_some_and(|own| lookup.order_by(own));
         let counts = limit.filter(|limit| limit.order.is_empty() || has_order);
         let counts = counts.and_then(|limit| self.counts_of(limit));
-        let indexed = tests.iter().filter(|test| lookup.is_indexed(test.key));
-        let sizes = indexed.map(|test| match test.values.is_list() {
-            true => ExpectedRows::ListedKeys,
-            false => ExpectedRows::RangeOfKeys,
-        });
-        let size = sizes.min().unwrap_or(ExpectedRows::Unknown);
+        let of_branches = tests.branched.iter().map(|own| expect_of_branches(own, &lookup));
+        let size = of_branches.fold(expect_rows(tests.common.iter(), &lookup), Ord::min);
         self.reads_tables = true;
         let positions = scan.columns.iter().map(|(_, at)| read.range(..*at).count()).collect();
         let source = JoinSource::Stored(Box::new(lookup), tests, counts);
@@ -79,6 +71,76 @@ impl ProgramCompiler<'_> {
         choice.step.paired_by = paired_by;
         Some(JoinChoice { size, ..choice })
     }
+
+    fn choose_tests(
+        &mut self,
+        conditions: &[Scalar],
+        table: &TestedTable<'_>,
+        read: &BTreeSet<usize>,
+    ) -> Option<ChosenTests> {
+        let (mut keys, mut common, mut branched) = (Vec::new(), Vec::new(), None);
+        let (mut settled, mut paired_by) = (BTreeSet::new(), None);
+        let is_or = |own: &Scalar| matches!(own.kind, ScalarKind::Or(_));
+        let mut sorted = Vec::from_iter(conditions.iter().enumerate());
+        sorted.sort_by_key(|(_, own)| is_or(own));
+        for (at, condition) in sorted {
+            // Each branch costs a scan, which pays only if an index serves it, and no key finds the rows already.
+            if is_or(condition)
+                && branched.is_none()
+                && !lists_unique_key(&common, &keys, table.table)
+            {
+                let known = keys.len();
+                branched = self.branch_tests(condition, table, &mut keys).filter(|own| {
+                    TableLookup::new(
+                        table.table.clone(),
+                        &Vec::from_iter(read.clone()),
+                        &keys,
+                        None,
+                        self.ctx,
+                    )
+                    .is_some_and(|lookup| expect_of_branches(own, &lookup) < ExpectedRows::Unknown)
+                });
+                if let Some(own) = &branched {
+                    settled.extend(own.is_exact.then_some(at));
+                    continue;
+                }
+                keys.truncate(known);
+            }
+            match self.add_tests(condition, table, &mut keys, &mut common) {
+                TestCoverage::Exact => _ = settled.insert(at),
+                TestCoverage::Joined(operand, value) if paired_by.is_none() => {
+                    paired_by = Some([value, self.typed_value(operand, table.columns)?]);
+                }
+                TestCoverage::Joined(..) | TestCoverage::Partial => {}
+            }
+        }
+        let remaining = conditions.iter().enumerate().filter(|(at, _)| !settled.contains(at));
+        let remaining = remaining.map(|(_, own)| own.clone()).collect();
+        Some(ChosenTests { keys, tests: LookupTests { common, branched }, remaining, paired_by })
+    }
+}
+
+fn expect_rows<'a>(tests: impl Iterator<Item = &'a KeyTest>, lookup: &TableLookup) -> ExpectedRows {
+    let indexed = tests.filter(|test| lookup.is_indexed(test.key));
+    let sizes = indexed.map(|test| match test.values.is_list() {
+        true => ExpectedRows::ListedKeys,
+        false => ExpectedRows::RangeOfKeys,
+    });
+    sizes.min().unwrap_or(ExpectedRows::Unknown)
+}
+
+fn expect_of_branches(tests: &BranchedTests, lookup: &TableLookup) -> ExpectedRows {
+    tests.branches().map(|own| expect_rows(own, lookup)).fold(ExpectedRows::ListedKeys, Ord::max)
+}
+
+/// Returns true if the tests list values for each column of a unique key.
+fn lists_unique_key(tests: &[KeyTest], keys: &[Expr], table: &StoredTable) -> bool {
+    let schema = &table.table().columns;
+    let listed = tests.iter().filter(|test| test.values.is_list());
+    let columns = listed.filter_map(|test| keys.get(test.key)).flat_map(Expr::column_refs);
+    let positions: Vec<usize> = columns.filter_map(|own| schema.position(&own.name)).collect();
+    let mut unique = schema.keys.iter().filter(|key| key.is_total());
+    unique.any(|key| schema.key_positions(key).iter().all(|at| positions.contains(at)))
 }
 
 /// Returns the order and the counts of a limit, in terms of the rows to which these columns are added.

@@ -21,6 +21,7 @@ use hypertide_distributed::{AnswerExec, RemoteFragmentExec, Spread, route::bucke
 
 use super::{
     below_exchange,
+    expression_lookups::with_lookups,
     filter_and_project::{self, can_travel, with_input},
     fragment_below, gathered, on_one_node, scan_hints,
 };
@@ -97,6 +98,7 @@ fn summarized(
     fragment: &RemoteFragmentExec,
     partial: Arc<dyn ExecutionPlan>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
+    let partial = with_lookups(partial)?;
     if fragment.summaries() { scan_hints::aggregated(&partial) } else { Ok(partial) }
 }
 

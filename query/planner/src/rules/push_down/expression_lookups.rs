@@ -1,10 +1,17 @@
-//! Lets a scan use indexes for expressions, as in `lower(email) = 'a'` or `ORDER BY lower(name) LIMIT 9`. The filter or sort stays above it.
+//! Lets a scan use indexes for expressions, as in `lower(email) = 'a' OR id = 7` or `ORDER BY lower(name) LIMIT 9`. The filter or sort stays above it.
 //!
-//! A data node repeats this step, so that a fragment carries each expression once.
+//! A data node repeats this step, so that a fragment carries each expression once. A template does not know the indexes yet, so the
+//! scan chooses the lookups that they serve.
 
-use std::sync::Arc;
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::Arc,
+};
 
-use arrow::datatypes::DataType;
+use arrow::{
+    compute::SortOptions,
+    datatypes::{DataType, Schema},
+};
 use bytes::Bytes;
 use datafusion::{
     common::{
@@ -13,13 +20,19 @@ use datafusion::{
     },
     error::Result,
     execution::TaskContext,
+    logical_expr::Operator,
     physical_expr::{
         PhysicalExprRef, ScalarFunctionExpr,
-        expressions::{CastExpr, Column},
+        expressions::{BinaryExpr, CastExpr, Column},
         split_conjunction,
         utils::collect_columns,
     },
-    physical_plan::{filter::FilterExec, projection::ProjectionExec, sorts::sort::SortExec},
+    physical_plan::{
+        aggregates::{AggregateExec, AggregateMode},
+        filter::FilterExec,
+        projection::ProjectionExec,
+        sorts::sort::SortExec,
+    },
 };
 use hypertide_distributed::{
     ChunkScanExec, EncodedLookup, ExpressionKey, ExpressionLookup, ExpressionOrder, ScanExpression,
@@ -29,14 +42,19 @@ use hypertide_proto::{
     predicate::{Test, Value},
     schema,
 };
-use hypertide_sql::{functions::call::key_kernel, pg_types::pg_type::PgType};
-use hypertide_storage::IndexLookup;
+use hypertide_sql::{
+    functions::{KERNEL_PREFIX, call::key_kernel},
+    pg_types::pg_type::PgType,
+};
 
-use super::scan_filters::test_of;
-use crate::rules::{
-    Plan,
-    column_source::{expression_source, with_changed_scan},
-    prepare_expression, with_inputs,
+use super::scan_filters::{literal, test_of};
+use crate::{
+    implied_tests::{Branches, PrefixMatch},
+    rules::{
+        Plan,
+        column_source::{ExpressionSource, expression_source, with_changed_scan},
+        prepare_expression, with_inputs,
+    },
 };
 
 /// Greatest size of an encoded expression that is indexed, in bytes.
@@ -66,11 +84,9 @@ pub(crate) fn decode_joined_lookups(plan: Plan, context: &TaskContext) -> Result
     plan.data()
 }
 
-/// Adds lookups to the scan below a filter, or an order to that below a sort. Returns any other operator as it is.
+/// Adds lookups to the scan below a filter, or an order to that below a sort or an aggregate. Returns any other operator as it is.
 pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
-    if let Some(sort) = node.downcast_ref::<SortExec>()
-        && let Some((scan, order)) = find_order(sort)?
-    {
+    if let Some((scan, order)) = find_order(&node)? {
         return with_changed_scan(&node, scan, &|spec| {
             spec.expression_order = Some(Arc::clone(&order))
         });
@@ -79,26 +95,37 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     // It computes the expressions that a condition repeats, as BETWEEN does.
     let shared = filter.input().downcast_ref::<ProjectionExec>();
     let scan = shared.map_or(filter.input(), ProjectionExec::input).downcast_ref::<ChunkScanExec>();
-    let Some(scan) = scan.filter(|scan| !scan.spec().indexes.is_empty()) else { return Ok(node) };
-    let mut expression_lookups = Vec::new();
+    let Some(scan) = scan.filter(|scan| scan.spec().time.is_none()) else { return Ok(node) };
+    let mut keys = HashMap::new();
+    let mut lookups_of = |tests: Vec<(&PhysicalExprRef, Test)>| -> Result<Vec<_>> {
+        let mut lookups = Vec::new();
+        for (operand, test) in tests {
+            let key = match keys.entry(Arc::clone(operand)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let whole = shared.map(|own| own.projection_expr().unproject_expr(operand));
+                    let whole = whole.transpose()?;
+                    new.insert(expression_key(whole.as_ref().unwrap_or(operand), scan.spec())?)
+                }
+            };
+            lookups.extend(key.clone().map(|key| ExpressionLookup { key, test }));
+        }
+        Ok(lookups)
+    };
+    let (mut expression_lookups, mut branch_lookups) = (Vec::new(), Vec::new());
     for part in split_conjunction(filter.predicate()) {
-        if let Some((operand, test)) = test_of(part, &filter.input().schema())
-            && IndexLookup::is_selective(&test)
-        {
-            let whole =
-                shared.map(|own| own.projection_expr().unproject_expr(operand)).transpose()?;
-            let operand = whole.as_ref().unwrap_or(operand);
-            if !operand.is::<Column>() {
-                expression_lookups.extend(
-                    indexed_key(operand, scan.spec())?.map(|key| ExpressionLookup { key, test }),
-                );
-            }
+        let branches = branches_of(part, &filter.input().schema()).with_merged_lists();
+        expression_lookups.extend(lookups_of(branches.common_tests())?);
+        if branches.0.len() > 1 && !branches.0.iter().any(Vec::is_empty) {
+            branch_lookups
+                .push(branches.0.into_iter().map(&mut lookups_of).collect::<Result<_>>()?);
         }
     }
-    if expression_lookups.is_empty() {
+    if expression_lookups.is_empty() && branch_lookups.is_empty() {
         return Ok(node);
     }
-    let scan = scan.with_similar(ScanSpec { expression_lookups, ..scan.spec().clone() });
+    let scan =
+        scan.with_similar(ScanSpec { expression_lookups, branch_lookups, ..scan.spec().clone() });
     let mut input: Plan = Arc::new(scan);
     if shared.is_some() {
         input = with_inputs(filter.input(), vec![input])?;
@@ -106,22 +133,57 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
     with_inputs(&node, vec![input])
 }
 
-/// Returns the order of a sort with a limit over an ordinary table. A template does not know the indexes yet.
-fn find_order(sort: &SortExec) -> Result<Option<(&ChunkScanExec, Arc<ExpressionOrder>)>> {
-    let first = sort.expr().first();
-    let found =
-        sort.fetch().and_then(|rows| Some((rows, expression_source(&first.expr, sort.input())?)));
-    let Some((rows, source)) = found else { return Ok(None) };
-    let spec = source.scan.spec();
-    let Some(key) = expression_key(&source.value, spec)?.filter(|_| spec.gives_all()) else {
-        return Ok(None);
+/// Returns tests on operands that each row passes for which a condition is true.
+fn branches_of<'a>(
+    condition: &'a PhysicalExprRef,
+    rows: &Schema,
+) -> Branches<(&'a PhysicalExprRef, Test)> {
+    if let Some(call) = condition.downcast_ref::<ScalarFunctionExpr>()
+        && let Some(kind) = call.name().strip_prefix(KERNEL_PREFIX).and_then(PrefixMatch::of_kernel)
+        && let [operand, argument, ..] = call.args()
+        && let Some(argument) = literal(argument).and_then(|own| own.try_as_str().flatten())
+    {
+        return Branches::all_of(kind.tests(argument).into_iter().map(|test| (operand, test)));
+    }
+    let combined = condition.downcast_ref::<BinaryExpr>().and_then(|binary| {
+        let combine = match binary.op() {
+            Operator::And => Branches::and,
+            Operator::Or => Branches::or,
+            _ => return None,
+        };
+        combine(branches_of(binary.left(), rows), branches_of(binary.right(), rows))
+    });
+    combined.unwrap_or_else(|| Branches::all_of(test_of(condition, rows)))
+}
+
+/// Returns the order and the number of the only rows that an operator needs, as a sort with a limit or a single `max` does.
+fn needed_rows(node: &Plan) -> Option<(ExpressionSource<'_>, SortOptions, usize)> {
+    if let Some(sort) = node.downcast_ref::<SortExec>() {
+        let (first, rows) = (sort.expr().first(), sort.fetch()?);
+        return Some((expression_source(&first.expr, sort.input())?, first.options, rows));
+    }
+    let aggregate = node.downcast_ref::<AggregateExec>().filter(|own| {
+        *own.mode() == AggregateMode::Partial && own.group_expr().is_true_no_grouping()
+    })?;
+    let ([call], [None]) = (aggregate.aggr_expr(), aggregate.filter_expr()) else { return None };
+    let (name @ ("min" | "max"), [value]) = (call.fun().name(), &call.expressions()[..]) else {
+        return None;
     };
+    Some((expression_source(value, aggregate.input())?, SortOptions::new(name == "max", false), 1))
+}
+
+/// Returns the order of these rows, if they come from an ordinary table.
+fn find_order(node: &Plan) -> Result<Option<(&ChunkScanExec, Arc<ExpressionOrder>)>> {
+    let Some((source, options, rows)) = needed_rows(node) else { return Ok(None) };
+    let spec = source.scan.spec();
+    let order = spec.order.clone().filter(|own| own.rows.is_some());
+    if !(ScanSpec { order, answer: None, ..spec.clone() }).gives_all() {
+        return Ok(None);
+    }
+    let Some(key) = expression_key(&source.value, spec)? else { return Ok(None) };
     let condition = |own| Ok((scan_expression(own, spec)?, Test::In(vec![Value::Bool(true)])));
     let conditions = source.conditions.iter().map(condition).collect::<Result<_>>()?;
-    Ok(Some((
-        source.scan,
-        Arc::new(ExpressionOrder { key, options: first.options, rows, conditions }),
-    )))
+    Ok(Some((source.scan, Arc::new(ExpressionOrder { key, options, rows, conditions }))))
 }
 
 /// Like [`expression_key`]; `None` also if no index serves it.
@@ -194,7 +256,7 @@ fn is_comparison_key(operand: &PhysicalExprRef, column: &schema::Column) -> bool
     let call = operand.downcast_ref::<ScalarFunctionExpr>();
     let kernel = key_kernel(PgType::of_column(column.column_type));
     call.zip(kernel).is_some_and(|(call, (kernel, _))| {
-        call.name().strip_prefix("pg.") == Some(kernel)
+        call.name().strip_prefix(KERNEL_PREFIX) == Some(kernel)
             && call.args().first().is_some_and(|value| value.is::<Column>())
     })
 }

@@ -161,7 +161,7 @@ fn comparison<'a>(binary: &'a BinaryExpr, schema: &Schema) -> Option<(&'a Physic
     Some((operand, test))
 }
 
-fn literal(expr: &PhysicalExprRef) -> Option<&ScalarValue> {
+pub(super) fn literal(expr: &PhysicalExprRef) -> Option<&ScalarValue> {
     expr.downcast_ref::<Literal>().map(Literal::value)
 }
 

@@ -1,0 +1,134 @@
+//! The tests of one lookup: those that all its rows pass, and the branches of at most one OR.
+
+use datafusion::logical_expr::Expr;
+use hypertide_distributed::lookup::WantedRows;
+use hypertide_runtime::Error;
+use hypertide_sql::binder::tree::{Scalar, ScalarKind};
+
+use super::{
+    compiler::ProgramCompiler,
+    key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
+    steps::{ProgramRows, ProgramRun, TypedValue},
+};
+use crate::implied_tests::Branches;
+
+#[derive(Debug)]
+pub(super) struct LookupTests {
+    pub(super) common: Vec<KeyTest>,
+    pub(super) branched: Option<BranchedTests>,
+}
+
+/// The tests of an OR.
+#[derive(Debug)]
+pub(super) struct BranchedTests {
+    tests: Vec<KeyTest>,
+    /// Their positions.
+    branches: Branches<usize>,
+    /// True if they replace the condition.
+    pub(super) is_exact: bool,
+}
+
+/// The fit of some tests to their condition.
+pub(super) enum TestCoverage<'s> {
+    Exact,
+    /// They may pass further rows.
+    Partial,
+    /// The same, and this operand equals a value of the earlier rows.
+    Joined(&'s Scalar, TypedValue),
+}
+
+impl LookupTests {
+    pub(super) async fn evaluate(
+        &self,
+        earlier: &ProgramRows,
+        run: ProgramRun<'_>,
+    ) -> Result<WantedRows, Error> {
+        let mut wanted = WantedRows::default();
+        for test in &self.common {
+            test.add_to(&mut wanted.tests, earlier, run).await?;
+        }
+        let Some(BranchedTests { tests, branches, .. }) = &self.branched else { return Ok(wanted) };
+        let mut computed = vec![Vec::new(); tests.len()];
+        for (test, place) in tests.iter().zip(&mut computed) {
+            test.add_to(place, earlier, run).await?;
+        }
+        let branches =
+            branches.0.iter().map(|own| pick(&computed, own).flatten().cloned().collect());
+        match <[_; 1]>::try_from(Branches(branches.collect()).with_merged_lists().0) {
+            Ok([only]) => wanted.tests.extend(only),
+            Err(branches) => wanted.branches = branches,
+        }
+        Ok(wanted)
+    }
+}
+
+impl BranchedTests {
+    /// Returns the tests of each branch.
+    pub(super) fn branches(&self) -> impl Iterator<Item = impl Iterator<Item = &KeyTest>> {
+        self.branches.0.iter().map(|own| pick(&self.tests, own))
+    }
+}
+
+fn pick<'a, T>(all: &'a [T], positions: &[usize]) -> impl Iterator<Item = &'a T> {
+    positions.iter().map(|at| all.get(*at).expect("it is a test's position"))
+}
+
+impl ProgramCompiler<'_> {
+    /// Adds the tests of a condition, and their keys.
+    pub(super) fn add_tests<'s>(
+        &mut self,
+        condition: &'s Scalar,
+        table: &TestedTable<'_>,
+        keys: &mut Vec<Expr>,
+        tests: &mut Vec<KeyTest>,
+    ) -> TestCoverage<'s> {
+        let (read, mut coverage) = (condition.outer_columns(), TestCoverage::Partial);
+        if !table.columns.iter().any(|(id, _)| read.contains(id)) {
+            return coverage;
+        }
+        let found = [self.find_prefix(condition, table), self.find_test(condition, table)];
+        for FoundTest { operand, key, values } in found.into_iter().flatten() {
+            coverage = match &values {
+                TestValues::Prefix(..) => TestCoverage::Partial,
+                TestValues::Joined(value) => TestCoverage::Joined(operand, value.clone()),
+                _ => TestCoverage::Exact,
+            };
+            let known = keys.iter().position(|own| *own == key);
+            tests.push(KeyTest { key: known.unwrap_or(keys.len()), values });
+            keys.extend(known.is_none().then_some(key));
+        }
+        coverage
+    }
+
+    /// Returns the tests of an OR and adds their keys; `None` if they are too many.
+    pub(super) fn branch_tests(
+        &mut self,
+        condition: &Scalar,
+        table: &TestedTable<'_>,
+        keys: &mut Vec<Expr>,
+    ) -> Option<BranchedTests> {
+        let (mut tests, mut is_exact) = (Vec::new(), true);
+        let branches = branches_of(condition, &mut |part| {
+            let first = tests.len();
+            is_exact &=
+                matches!(self.add_tests(part, table, keys, &mut tests), TestCoverage::Exact);
+            Branches::all_of(first..tests.len())
+        })?;
+        Some(BranchedTests { tests, branches, is_exact })
+    }
+}
+
+fn branches_of(
+    condition: &Scalar,
+    of_part: &mut dyn FnMut(&Scalar) -> Branches<usize>,
+) -> Option<Branches<usize>> {
+    match &condition.kind {
+        ScalarKind::And(parts) => parts
+            .iter()
+            .try_fold(Branches::all_of([]), |all, part| all.and(branches_of(part, of_part)?)),
+        ScalarKind::Or(parts) => parts
+            .iter()
+            .try_fold(Branches(Vec::new()), |all, part| all.or(branches_of(part, of_part)?)),
+        _ => Some(of_part(condition)),
+    }
+}
