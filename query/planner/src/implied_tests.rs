@@ -14,7 +14,7 @@ const PARTS_MAX: usize = 4096;
 
 /// A condition as an OR of ANDs.
 #[derive(Debug)]
-pub(crate) struct Branches<T>(pub(crate) Vec<Vec<T>>);
+pub(crate) struct OrBranches<T>(pub(crate) Vec<Vec<T>>);
 
 /// A function that is true only for texts with a prefix, which its second argument gives.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ pub(crate) enum PrefixMatch {
     StartsWith,
 }
 
-impl<T: Clone> Branches<T> {
+impl<T: Clone> OrBranches<T> {
     /// Returns the condition that all these tests pass.
     pub(crate) fn all_of(tests: impl IntoIterator<Item = T>) -> Self {
         Self(vec![Vec::from_iter(tests)])
@@ -48,7 +48,7 @@ impl<T: Clone> Branches<T> {
     }
 }
 
-impl<K: Clone + PartialEq> Branches<(K, Test)> {
+impl<K: Clone + PartialEq> OrBranches<(K, Test)> {
     /// Combines the branches that only list values of the same key.
     pub(crate) fn with_merged_lists(self) -> Self {
         let (mut lists, mut others) = (Vec::<(K, Vec<Value>)>::new(), Vec::new());

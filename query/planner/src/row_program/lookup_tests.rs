@@ -10,7 +10,7 @@ use super::{
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
     steps::{ProgramRows, ProgramRun, TypedValue},
 };
-use crate::implied_tests::Branches;
+use crate::implied_tests::OrBranches;
 
 #[derive(Debug)]
 pub(super) struct LookupTests {
@@ -23,7 +23,7 @@ pub(super) struct LookupTests {
 pub(super) struct BranchedTests {
     tests: Vec<KeyTest>,
     /// Their positions.
-    branches: Branches<usize>,
+    branches: OrBranches<usize>,
     /// True if they replace the condition.
     pub(super) is_exact: bool,
 }
@@ -54,7 +54,7 @@ impl LookupTests {
         }
         let branches =
             branches.0.iter().map(|own| pick(&computed, own).flatten().cloned().collect());
-        match <[_; 1]>::try_from(Branches(branches.collect()).with_merged_lists().0) {
+        match <[_; 1]>::try_from(OrBranches(branches.collect()).with_merged_lists().0) {
             Ok([only]) => wanted.tests.extend(only),
             Err(branches) => wanted.branches = branches,
         }
@@ -112,7 +112,7 @@ impl ProgramCompiler<'_> {
             let first = tests.len();
             is_exact &=
                 matches!(self.add_tests(part, table, keys, &mut tests), TestCoverage::Exact);
-            Branches::all_of(first..tests.len())
+            OrBranches::all_of(first..tests.len())
         })?;
         Some(BranchedTests { tests, branches, is_exact })
     }
@@ -120,15 +120,15 @@ impl ProgramCompiler<'_> {
 
 fn branches_of(
     condition: &Scalar,
-    of_part: &mut dyn FnMut(&Scalar) -> Branches<usize>,
-) -> Option<Branches<usize>> {
+    of_part: &mut dyn FnMut(&Scalar) -> OrBranches<usize>,
+) -> Option<OrBranches<usize>> {
     match &condition.kind {
         ScalarKind::And(parts) => parts
             .iter()
-            .try_fold(Branches::all_of([]), |all, part| all.and(branches_of(part, of_part)?)),
+            .try_fold(OrBranches::all_of([]), |all, part| all.and(branches_of(part, of_part)?)),
         ScalarKind::Or(parts) => parts
             .iter()
-            .try_fold(Branches(Vec::new()), |all, part| all.or(branches_of(part, of_part)?)),
+            .try_fold(OrBranches(Vec::new()), |all, part| all.or(branches_of(part, of_part)?)),
         _ => Some(of_part(condition)),
     }
 }

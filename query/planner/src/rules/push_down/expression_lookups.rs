@@ -49,7 +49,7 @@ use hypertide_sql::{
 
 use super::scan_filters::{literal, test_of};
 use crate::{
-    implied_tests::{Branches, PrefixMatch},
+    implied_tests::{OrBranches, PrefixMatch},
     rules::{
         Plan,
         column_source::{ExpressionSource, expression_source, with_changed_scan},
@@ -137,23 +137,23 @@ pub(super) fn with_lookups(node: Plan) -> Result<Plan> {
 fn branches_of<'a>(
     condition: &'a PhysicalExprRef,
     rows: &Schema,
-) -> Branches<(&'a PhysicalExprRef, Test)> {
+) -> OrBranches<(&'a PhysicalExprRef, Test)> {
     if let Some(call) = condition.downcast_ref::<ScalarFunctionExpr>()
         && let Some(kind) = call.name().strip_prefix(KERNEL_PREFIX).and_then(PrefixMatch::of_kernel)
         && let [operand, argument, ..] = call.args()
         && let Some(argument) = literal(argument).and_then(|own| own.try_as_str().flatten())
     {
-        return Branches::all_of(kind.tests(argument).into_iter().map(|test| (operand, test)));
+        return OrBranches::all_of(kind.tests(argument).into_iter().map(|test| (operand, test)));
     }
     let combined = condition.downcast_ref::<BinaryExpr>().and_then(|binary| {
         let combine = match binary.op() {
-            Operator::And => Branches::and,
-            Operator::Or => Branches::or,
+            Operator::And => OrBranches::and,
+            Operator::Or => OrBranches::or,
             _ => return None,
         };
         combine(branches_of(binary.left(), rows), branches_of(binary.right(), rows))
     });
-    combined.unwrap_or_else(|| Branches::all_of(test_of(condition, rows)))
+    combined.unwrap_or_else(|| OrBranches::all_of(test_of(condition, rows)))
 }
 
 /// Returns the order and the number of the only rows that an operator needs, as a sort with a limit or a single `max` does.
