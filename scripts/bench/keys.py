@@ -38,6 +38,9 @@ SCHEMA = [
     "CREATE TRIGGER keep_latest AFTER INSERT ON readings FOR EACH ROW EXECUTE FUNCTION keep_latest()",
     "CREATE TABLE jobs (id int PRIMARY KEY, payload text)",
     "INSERT INTO jobs SELECT n, 'job' FROM generate_series(1, 100000) n",
+    "CREATE TABLE tasks (id int PRIMARY KEY, state text, priority int, due int)",
+    "INSERT INTO tasks SELECT n, CASE WHEN n % 7 < 3 THEN 'ready' ELSE 'done' END, n % 3, n::bigint * 7919 % {rows} FROM generate_series(1, {rows}) n",
+    "CREATE INDEX ON tasks (state, priority, due)",
     """CREATE FUNCTION clamp(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
        IF n > 5000 THEN RETURN 5000; END IF; RETURN n; END $$""",
     "CREATE SEQUENCE numbers",
@@ -93,6 +96,10 @@ LOADS = [
     KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
     KeyLoad("two rows by an OR of two indexes", "SELECT * FROM customers WHERE id = :k / 2 OR lower(email) = 'user:k@example.com'"),
     KeyLoad("the 10 rows after a pair of values", "SELECT * FROM orders WHERE (customer, id) > (:k / 20, :k) ORDER BY customer, id LIMIT 10"),
+    KeyLoad("the 10 newest rows of a join", "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
+    KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",
+            "UPDATE tasks SET state = 'done' WHERE id = "
+            "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
 ]
 # The goals of other spellings of loads on hypertables, by their names in `loads.py`.
 SPELLINGS = {"upsert-select": 0.5, "panel-computed": 1, "panel-computed-mixed": 0.7, "last-computed": 0.1}

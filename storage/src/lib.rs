@@ -57,7 +57,7 @@ pub use store::{
     check::{CheckReport, Fault},
     contain::quiet_contained_panics,
     disk::{Disk, FileDisk},
-    indexes::IndexKey,
+    indexes::{IndexKey, TupleOrder},
     key_lookup::{FoundRows, KEY_LOOKUP_TIMEOUT, KeyLookup},
     order::{CompressionSpec, OrderBy},
     retries::FailedTask,

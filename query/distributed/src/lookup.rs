@@ -14,6 +14,7 @@ use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
 
 use arrow::{
     array::RecordBatch,
+    compute::SortOptions,
     datatypes::SchemaRef,
     error::ArrowError,
     ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions},
@@ -68,8 +69,8 @@ pub struct WantedRows {
     pub branches: Vec<Vec<(usize, Test)>>,
     /// Number of rows that suffice. If there is an order, they are its first ones and their ties.
     pub first: Option<usize>,
-    /// The order, unless the scan has one.
-    pub order: Option<KeyOrder>,
+    /// The leading keys of the order. Without any, that of the scan counts.
+    pub order: Vec<KeyOrder>,
 }
 
 /// An order by the key at a position.
@@ -85,6 +86,12 @@ pub struct KeyOrder {
 pub struct LookupRows {
     pub wanted: WantedRows,
     pub chunks: Vec<ScannedChunk>,
+}
+
+impl KeyOrder {
+    pub const fn options(self) -> SortOptions {
+        SortOptions { descending: self.descending, nulls_first: self.nulls_first }
+    }
 }
 
 impl LookupShape {

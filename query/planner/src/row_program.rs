@@ -20,6 +20,7 @@ mod final_calls;
 mod fit_forms;
 mod join_tree;
 mod key_tests;
+mod limited_join;
 mod lookup_tests;
 mod operator;
 mod recursion;

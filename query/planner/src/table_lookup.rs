@@ -50,7 +50,7 @@ pub struct TableLookup {
     indexes: Vec<Option<String>>,
     /// The same for the order.
     order_index: Option<String>,
-    key_order: Option<KeyOrder>,
+    key_order: Vec<KeyOrder>,
 }
 
 impl TableLookup {
@@ -116,15 +116,16 @@ impl TableLookup {
             shape: LookupShape::new(spec, compiled).ok()?,
             indexes,
             order_index,
-            key_order: None,
+            key_order: Vec::new(),
         })
     }
 
-    /// Lets a lookup without an order return the first rows by a key. Returns false if no index serves that.
-    pub(crate) fn order_by(&mut self, order: KeyOrder) -> bool {
-        self.order_index = self.index_of(order.key).map(str::to_owned);
-        self.key_order = self.order_index.is_some().then_some(order);
-        self.key_order.is_some()
+    /// Lets it return the first rows by some keys. Returns true if an index serves the order.
+    pub(crate) fn order_by(&mut self, order: Vec<KeyOrder>) -> bool {
+        let of_key = order.first().and_then(|own| self.index_of(own.key)).map(str::to_owned);
+        self.order_index = self.order_index.take().or(of_key);
+        self.key_order = order;
+        self.order_index.is_some()
     }
 
     /// Returns true if an index serves the key at a position.
@@ -208,7 +209,7 @@ impl TableLookup {
         let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
             return Err(needs_plan("no index of one node has the rows"));
         };
-        let wanted = WantedRows { order: self.key_order, ..wanted };
+        let wanted = WantedRows { order: self.key_order.clone(), ..wanted };
         let rows = self.shape.fetch(statement, fragment, wanted, reservation).await?;
         let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;
         let database = statement.snapshot.image.catalog.database_id();

@@ -153,6 +153,11 @@ impl Blocks {
         self.deletes.as_ref()?.dead_blocks(segment)
     }
 
+    /// Returns a bit for each row, which is unset if it is known to be deleted; `None` if nothing is known.
+    pub(super) fn alive_rows(&self, segment: &Segment) -> Option<BooleanBuffer> {
+        self.deletes.as_ref()?.alive_rows(segment)
+    }
+
     /// Judges by zone maps which rows of a block, or of a whole segment, were committed late enough.
     pub(super) fn share_since(&self, segment: &Segment, block: Option<usize>) -> PassingShare {
         self.since.as_ref().map_or(PassingShare::All, |since| since.share_of(segment, block))

@@ -1,10 +1,12 @@
 //! Finds the rows of a segment by [indexes](crate::store::indexes). They only exclude rows; the scan still tests the others.
 
-use std::{borrow::Cow, cmp::Ordering, ops::Range, sync::Arc};
+mod first_rows;
+
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use hypertide_proto::predicate::{Test, Value, Zone};
 
-use super::{Scan, are_all};
+use super::Scan;
 use crate::{
     IndexKey, exact,
     segment::{Segment, ValueIndex},
@@ -18,7 +20,7 @@ const FOUND_SHARE: usize = 32;
 const FEW_ROWS: usize = 64;
 
 /// Conditions on a value by which rows may be indexed. The reader needs no row that fails one of them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct IndexLookup {
     /// The value.
     pub key: IndexKey,
@@ -51,6 +53,12 @@ impl IndexLookup {
     pub fn is_selective(test: &Test) -> bool {
         !matches!(test, Test::IsNull | Test::IsNotNull)
             && !matches!(exact::values_of(test), [Value::Bool(_), ..])
+    }
+
+    /// Returns true if all rows that pass a test tie.
+    #[must_use]
+    pub fn fixes_value(test: &Test) -> bool {
+        *test == Test::IsNull || matches!(test, Test::In(values) if values.len() == 1)
     }
 
     /// Returns true if one of the tests lists values other than booleans.
@@ -109,35 +117,6 @@ impl Scan {
         self
     }
 
-    /// Guesses by indexes a test that `count` of the first rows of a lookup pass, and few others. Its key must be [for an
-    /// order](IndexKey::for_order_of). The reader must verify that enough of them are visible. Returns `None` if zone maps find these
-    /// rows, or if an index is missing.
-    pub fn bound_first(
-        &mut self,
-        IndexLookup { key, tests, .. }: &IndexLookup,
-        descending: bool,
-        count: usize,
-    ) -> Option<Test> {
-        let mut bounds = Vec::new();
-        for segment in
-            Arc::clone(&self.segments).iter().filter(|own| own.block_count() > UNINDEXED_BLOCKS_MAX)
-        {
-            let is_sorted = |column| !key.sorts_texts() && is_sorted_by(segment, column);
-            if !are_all(self.blocks.dead_blocks(segment).as_ref())
-                && !key.column().is_some_and(is_sorted)
-            {
-                bounds.extend(self.index_of(segment, key)?.bound_first(tests, descending, count));
-            }
-        }
-        let better = if descending { Ordering::Greater } else { Ordering::Less };
-        bounds.into_iter().reduce(|best, other| {
-            match (exact::values_of(&other), exact::values_of(&best)) {
-                ([own], [bound]) if own.compare(bound) == Some(better) => other,
-                _ => best,
-            }
-        })
-    }
-
     /// Returns the rows of a segment that may pass all lookups and ORs.
     pub(super) fn look_up(&mut self, segment: &Arc<Segment>) -> IndexedRows {
         let mut found = self.intersect(segment, &Arc::clone(&self.lookups));
@@ -179,12 +158,16 @@ impl Scan {
             if (is_narrowed && is_costly) || lookup.is_common_in(segment) {
                 continue;
             }
+            // The range of a queue begins with the rows that were taken from it.
+            let alive =
+                |own: &Self| (!lookup.has_list()).then(|| own.blocks.alive_rows(segment))?;
             if self.is_decided_by_zones(segment, lookup) {
                 if lookup.has_list() && self.has_few_blocks(segment, |_| true) {
                     unlisted = IndexedRows::InFewBlocks;
                 }
             } else if let Some(index) = self.index_of(segment, &lookup.needed_key())
-                && let Some(mut rows) = index.find(&lookup.tests, lookup.with_nulls, most)
+                && let Some(mut rows) =
+                    index.find(&lookup.tests, lookup.with_nulls, alive(self).as_ref(), most)
             {
                 #[cfg(feature = "bug_index_drops_edge")]
                 if hypertide_proto::planted::shown("bug_index_drops_edge") {
@@ -236,16 +219,4 @@ impl Scan {
 
 fn found_rows_max(segment: &Segment) -> usize {
     FEW_ROWS.max(segment.rows() as usize / FOUND_SHARE)
-}
-
-/// Returns true if the values of few blocks overlap those of the next one, as for a serial key.
-fn is_sorted_by(segment: &Segment, column: &str) -> bool {
-    let precedes = |one, other| {
-        let order =
-            segment.block_zone(one, column)?.max?.compare(segment.block_zone(other, column)?.min?);
-        order.filter(|order| order.is_le())
-    };
-    let mut overlapping = (1..segment.block_count())
-        .filter(|block| precedes(block - 1, *block).or(precedes(*block, block - 1)).is_none());
-    overlapping.nth(UNINDEXED_BLOCKS_MAX - 1).is_none()
 }

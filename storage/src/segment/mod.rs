@@ -74,7 +74,9 @@ pub use error::SegmentError;
 pub(crate) use reframe::Reframe;
 pub(crate) use size::batch_bytes;
 pub(crate) use sketch::Sketch;
-pub(crate) use value_index::{ValueIndex, ValueIndexBuilder};
+pub(crate) use value_index::{
+    IndexedValue, IndexedValues, SPLITTER_BYTES_MAX, ValueIndex, ValueIndexBuilder,
+};
 
 pub use crate::codec::Effort;
 

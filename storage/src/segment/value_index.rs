@@ -8,16 +8,19 @@
 //! strings are ranked by their hash. For ranges, another index ranks each by the number of *splitters* up to it, which are a sorted sample.
 //! Different values can have one rank: a search finds all rows that pass, and rarely others.
 
+mod indexed_values;
+
 use std::ops::RangeInclusive;
 
 use arrow::{
-    array::{Array, AsArray as _, BinaryArray},
-    compute::cast,
-    datatypes::{DataType, Decimal128Type, Float64Type, Int64Type},
+    array::{Array, BinaryArray},
+    buffer::BooleanBuffer,
 };
 use hypertide_proto::predicate::{Test, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::indexed_values::float_of;
+pub(crate) use self::indexed_values::{IndexedValue, IndexedValues};
 use super::SEGMENT_ROWS_MAX;
 use crate::{chunk::part_index::ValueKind, exact};
 
@@ -25,7 +28,9 @@ const ROW_BITS: u32 = SEGMENT_ROWS_MAX.ilog2();
 const RANK_BITS: u32 = u64::BITS - ROW_BITS;
 /// One of this many texts becomes a splitter, cut to this length.
 const SPLITTER_ROWS: usize = 32;
-const SPLITTER_BYTES_MAX: usize = 60;
+pub(crate) const SPLITTER_BYTES_MAX: usize = 60;
+/// Number of places at which an index is examined for ties.
+const TIE_SAMPLES: usize = 64;
 const _: () = assert!(SEGMENT_ROWS_MAX.is_power_of_two());
 
 /// The rows of a segment, sorted by their value.
@@ -66,17 +71,18 @@ impl ValueIndex {
             + if sorts_texts { (SPLITTER_BYTES_MAX + size_of::<i32>()) / SPLITTER_ROWS } else { 0 }
     }
 
-    /// Returns a test that about the first `count` rows of an order pass, among those in the range of `tests`; `None` if there
-    /// are no more.
+    /// Returns a test that about the first `count` rows of an order pass, among those that may be `alive` in the range of
+    /// `tests`; `None` if there are no more.
     pub(crate) fn bound_first(
         &self,
         tests: &[Test],
+        alive: Option<&BooleanBuffer>,
         descending: bool,
         count: usize,
     ) -> Option<Test> {
         let entries = self.entries_in(self.range_of(tests).unwrap_or(i128::MIN..=i128::MAX));
-        let entry =
-            entries.get(if descending { entries.len().checked_sub(count + 1)? } else { count })?;
+        let mut entries = entries.iter().filter(|entry| may_live(row_of(**entry), alive));
+        let entry = if descending { entries.nth_back(count) } else { entries.nth(count) }?;
         let rank = u128::from(entry >> ROW_BITS) + u128::from(!descending);
         let number = self.span.start().checked_add_unsigned(rank.checked_mul(1 << self.shift)?)?;
         let value = match (self.kind, &self.splitters) {
@@ -92,18 +98,32 @@ impl ValueIndex {
         Some(if descending { Test::GtEq(value) } else { Test::Lt(value) })
     }
 
-    /// Returns the sorted rows that may pass all tests, and perhaps those with NULL; `None` if there are over `most`, or if no test
-    /// fits the values.
-    pub(crate) fn find(&self, tests: &[Test], with_nulls: bool, most: usize) -> Option<Vec<u32>> {
+    /// Returns true if a notable share of the rows each tie with over `count` others.
+    pub(crate) fn has_ties(&self, count: usize) -> bool {
+        let ranks = || self.entries.iter().step_by(count).map(|entry| entry >> ROW_BITS);
+        let steps = ranks().zip(ranks().skip(1)).step_by(1 + ranks().len() / TIE_SAMPLES);
+        self.null_rows.len() > count || steps.filter(|(one, next)| one == next).count() > 2
+    }
+
+    /// Returns the sorted rows that may be `alive` and pass all tests, and perhaps those with NULL; `None` if there are over `most`, or
+    /// if no test fits the values.
+    pub(crate) fn find(
+        &self,
+        tests: &[Test],
+        with_nulls: bool,
+        alive: Option<&BooleanBuffer>,
+        most: usize,
+    ) -> Option<Vec<u32>> {
         let has_nulls = with_nulls || tests.contains(&Test::IsNull);
         let null_rows: &[u32] = if has_nulls { &self.null_rows } else { &[] };
         let mut rows = (null_rows.len() <= most).then(|| null_rows.to_vec())?;
+        let dead = alive.map_or(0, |alive| alive.len() - alive.count_set_bits());
         for range in self.ranges_of(tests)? {
             let entries = self.entries_in(range);
-            if rows.len() + entries.len() > most {
-                return None;
-            }
-            rows.extend(entries.iter().map(|entry| (entry % (1 << ROW_BITS)) as u32));
+            (rows.len() + entries.len() <= most + dead).then_some(())?;
+            let found = entries.iter().map(|entry| row_of(*entry));
+            rows.extend(found.filter(|row| may_live(*row, alive)).take(most + 1));
+            (rows.len() <= most).then_some(())?;
         }
         rows.sort_unstable();
         rows.dedup();
@@ -142,16 +162,11 @@ impl ValueIndex {
     }
 
     fn number_of(&self, value: &Value) -> Option<i128> {
-        let of_bytes =
-            |bytes| self.splitters.as_ref().map_or_else(|| hash(bytes), |all| all.rank(bytes));
-        match (self.kind, value) {
-            (ValueKind::Number, Value::Int(number)) => Some(*number),
-            (ValueKind::Boolean, Value::Bool(truth)) => Some((*truth).into()),
-            (ValueKind::Float, Value::Float(float)) => Some(number_of_float(*float)),
-            (ValueKind::Text, Value::Text(text)) => Some(of_bytes(text.as_bytes())),
-            (ValueKind::Bytes, Value::Bytes(bytes)) => Some(of_bytes(bytes)),
-            _ => None,
-        }
+        Some(match (IndexedValue::of(self.kind, value)?, &self.splitters) {
+            (IndexedValue::Number(number), _) => number,
+            (IndexedValue::Bytes(bytes), Some(all)) => all.rank(bytes),
+            (IndexedValue::Bytes(bytes), None) => hash(bytes),
+        })
     }
 
     fn entries_in(&self, range: RangeInclusive<i128>) -> &[u64] {
@@ -172,8 +187,14 @@ impl ValueIndex {
 
 impl Splitters {
     fn of(texts: &[BinaryArray]) -> Self {
-        let sample = texts.iter().flatten().flatten().step_by(SPLITTER_ROWS);
-        let mut sample: Vec<&[u8]> = sample.map(shorten_splitter).collect();
+        // A fixed step would miss values that recur with a period.
+        let is_sampled = |row: usize| {
+            (hash(&(row / SPLITTER_ROWS).to_le_bytes()) as usize ^ row)
+                .is_multiple_of(SPLITTER_ROWS)
+        };
+        let sample =
+            texts.iter().flatten().flatten().enumerate().filter(|(row, _)| is_sampled(*row));
+        let mut sample: Vec<&[u8]> = sample.map(|(_, text)| shorten_splitter(text)).collect();
         sample.sort_unstable();
         sample.dedup();
         let mut all = BinaryArray::from(sample);
@@ -209,40 +230,13 @@ impl ValueIndexBuilder {
 
     /// Adds the values of the next rows. Returns `None` if they have a type that cannot be indexed.
     pub(crate) fn add(&mut self, values: &dyn Array) -> Option<()> {
-        use DataType::{
-            Binary, Boolean, Date32, Decimal128, Float32, Float64, Int16, Int32, Int64, Time64,
-            Timestamp, UInt32, Utf8,
-        };
-        let kind = match values.data_type() {
-            Int16 | Int32 | Int64 | UInt32 | Date32 | Time64(_) | Timestamp(..) => {
-                let numbers = cast(values, &Int64).ok()?;
-                self.extend(numbers.as_primitive::<Int64Type>().iter(), i128::from);
-                ValueKind::Number
-            }
-            Decimal128(..) => {
-                self.extend(values.as_primitive::<Decimal128Type>().iter(), i128::from);
-                ValueKind::Number
-            }
-            Boolean => {
-                self.extend(values.as_boolean().iter(), i128::from);
-                ValueKind::Boolean
-            }
-            Float32 | Float64 => {
-                let floats = cast(values, &Float64).ok()?;
-                self.extend(floats.as_primitive::<Float64Type>().iter(), number_of_float);
-                ValueKind::Float
-            }
-            own @ (Utf8 | Binary) => {
-                let bytes = cast(values, &Binary).ok()?;
-                match &mut self.texts {
-                    Some(texts) => texts.push(bytes.as_binary().clone()),
-                    None => self.extend(bytes.as_binary::<i32>().iter(), hash),
-                }
-                if *own == Utf8 { ValueKind::Text } else { ValueKind::Bytes }
-            }
-            _ => return None,
-        };
-        (*self.kind.get_or_insert(kind) == kind).then_some(())
+        let kind = *self.kind.get_or_insert(ValueKind::of(values.data_type())?);
+        match (IndexedValues::of(kind, values)?, &mut self.texts) {
+            (IndexedValues::Numbers(numbers), _) => self.extend(numbers.iter(), i128::from),
+            (IndexedValues::Bytes(bytes), Some(texts)) => texts.push(bytes),
+            (IndexedValues::Bytes(bytes), None) => self.extend(bytes.iter(), hash),
+        }
+        Some(())
     }
 
     fn extend<T>(&mut self, values: impl Iterator<Item = Option<T>>, number: impl Fn(T) -> i128) {
@@ -291,15 +285,12 @@ fn shorten_splitter(bytes: &[u8]) -> &[u8] {
     bytes.get(..end).unwrap_or(bytes)
 }
 
-/// Returns a number that is ordered as [`Value::compare`] orders floats.
-fn number_of_float(float: f64) -> i128 {
-    let size = i128::from(if float.is_nan() { f64::NAN } else { float }.abs().to_bits());
-    if float < 0.0 { -size } else { size }
+const fn row_of(entry: u64) -> u32 {
+    (entry % (1 << ROW_BITS)) as u32
 }
 
-fn float_of(number: i128) -> Option<f64> {
-    let size = f64::from_bits(number.unsigned_abs().try_into().ok()?);
-    Some(if number < 0 { -size } else { size })
+fn may_live(row: u32, alive: Option<&BooleanBuffer>) -> bool {
+    alive.is_none_or(|alive| alive.value(row as usize))
 }
 
 fn hash(bytes: &[u8]) -> i128 {
@@ -342,7 +333,7 @@ mod tests {
             builder.add(&values.slice(0, 1)).unwrap();
             builder.add(&values.slice(1, values.len() - 1)).unwrap();
             let index = builder.finish().unwrap();
-            let found = index.find(&tests, with_nulls, usize::MAX).unwrap();
+            let found = index.find(&tests, with_nulls, None, SEGMENT_ROWS_MAX).unwrap();
             for row in 0..values.len() {
                 let passes = tests.iter().all(|test| exact::passing(test, &values).value(row))
                     || (with_nulls && values.is_null(row));
@@ -363,7 +354,7 @@ mod tests {
             let index = builder.finish().unwrap();
             let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
             for test in tests.map(|test| test(Value::Float(bound))) {
-                let found = index.find(std::slice::from_ref(&test), false, usize::MAX).unwrap();
+                let found = index.find(std::slice::from_ref(&test), false, None, SEGMENT_ROWS_MAX).unwrap();
                 prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
             }
         }
@@ -380,10 +371,10 @@ mod tests {
             let index = builder.finish().unwrap();
             let tests = [Test::Lt, Test::LtEq, Test::Gt, Test::GtEq, |one| Test::In(vec![one])];
             for test in tests.map(|test| test(Value::Text(bound.clone()))) {
-                let found = index.find(std::slice::from_ref(&test), false, usize::MAX).unwrap();
+                let found = index.find(std::slice::from_ref(&test), false, None, SEGMENT_ROWS_MAX).unwrap();
                 prop_assert!(exact::passing(&test, &values).values().set_indices().all(|row| found.contains(&(row as u32))));
             }
-            let first = index.bound_first(&[], descending, 5);
+            let first = index.bound_first(&[], None, descending, 5);
             prop_assert!(first.is_none_or(|test| exact::passing(&test, &values).true_count() > 5));
         }
     }

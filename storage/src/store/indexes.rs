@@ -6,6 +6,8 @@
 //! A build costs several scans, so it waits for the second use. An index that is in use is never displaced: a table whose indexes do
 //! not fit is partly scanned, instead of being indexed again and again. Eviction visits each index in every round of flushes.
 
+mod tuple_order;
+
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
@@ -13,10 +15,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow::{array::ArrayRef, datatypes::DataType};
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    datatypes::DataType,
+};
 use bytes::Bytes;
 use hypertide_proto::{ids::ChunkId, wire::storage::IndexSize};
 
+pub use self::tuple_order::TupleOrder;
 use super::{block_reader::BlockReader, file::ChunkFile, lock};
 use crate::{
     Error,
@@ -53,6 +59,8 @@ struct KeyName {
     definition: Bytes,
     /// True if texts are indexed by their order instead of their hash.
     sorts_texts: bool,
+    /// For a [`TupleOrder`], the key under which its size is reported.
+    first_part: Option<Arc<Self>>,
 }
 
 impl IndexKey {
@@ -69,7 +77,7 @@ impl IndexKey {
         compute: impl Fn(Vec<ArrayRef>) -> Result<ArrayRef, Error> + Send + Sync + 'static,
     ) -> Self {
         Self {
-            name: KeyName { columns, definition, sorts_texts: false },
+            name: KeyName { columns, definition, sorts_texts: false, first_part: None },
             compute: Arc::new(compute),
         }
     }
@@ -87,6 +95,15 @@ impl IndexKey {
         } else {
             self
         }
+    }
+
+    /// Computes the key of rows that have its columns.
+    pub fn evaluate(&self, rows: &RecordBatch) -> Result<ArrayRef, Error> {
+        let columns = self.name.columns.iter().map(|name| {
+            let values = rows.column_by_name(name).cloned();
+            values.ok_or_else(|| Error::Invalid(format!("the rows of a key lack column {name}")))
+        });
+        (self.compute)(columns.collect::<Result<_, _>>()?)
     }
 
     pub(crate) const fn sorts_texts(&self) -> bool {
@@ -248,6 +265,7 @@ impl SegmentIndexes {
         let mut sums: BTreeMap<_, u64> = BTreeMap::new();
         for ((_, name), slot) in &state.slots {
             if let Some((_, chunk)) = slot.index {
+                let name = name.first_part.as_deref().unwrap_or(name);
                 *sums.entry((chunk, &name.columns, !name.definition.is_empty())).or_default() +=
                     slot.bytes as u64;
             }

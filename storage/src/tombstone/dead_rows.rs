@@ -9,7 +9,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use arrow::buffer::BooleanBuffer;
+use arrow::{array::BooleanBufferBuilder, buffer::BooleanBuffer};
 use hypertide_proto::ids::Csn;
 
 use crate::segment::{Segment, SegmentKey};
@@ -64,6 +64,19 @@ impl DeadRows {
         let all = self.lock();
         let finding = all.get(&segment.key())?.get(block)?;
         finding.alive.clone().filter(|_| finding.since <= snapshot)
+    }
+
+    /// Like [`Self::alive`], for a whole segment.
+    pub(super) fn alive_rows(&self, segment: &Segment, snapshot: Csn) -> Option<BooleanBuffer> {
+        self.lock().get(&segment.key())?.iter().find(|finding| finding.alive.is_some())?;
+        let mut rows = BooleanBufferBuilder::new(segment.rows() as usize);
+        for block in 0..segment.block_count() {
+            match self.alive((segment, block), snapshot) {
+                Some(alive) => rows.append_buffer(&alive),
+                None => rows.append_n(segment.block_rows(block).count(), true),
+            }
+        }
+        Some(rows.finish())
     }
 
     /// Counts the deleted rows that a scan has compared. Returns true if that scan should examine the block.

@@ -66,6 +66,11 @@ impl Deletes {
         self.committed.first()?.dead_rows.dead_blocks(segment, self.snapshot)
     }
 
+    /// Returns a bit for each row, which is unset if it is known to be deleted; `None` if nothing is known.
+    pub(crate) fn alive_rows(&self, segment: &Segment) -> Option<BooleanBuffer> {
+        self.committed.first()?.dead_rows.alive_rows(segment, self.snapshot)
+    }
+
     /// Returns the rows of a block that are in `among` and not deleted. It compares none that earlier scans found deleted.
     /// The other arguments are those of [`Deletes::kept`].
     pub(crate) fn kept_in_block(

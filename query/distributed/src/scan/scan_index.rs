@@ -6,7 +6,10 @@
 
 pub(super) mod scan_expression;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
 use hypertide_proto::{
@@ -71,6 +74,14 @@ impl ScanIndex {
         is_column
             || (built.is_computed
                 && self.expressions.contains(&built.columns.iter().cloned().collect()))
+    }
+
+    /// Returns the place of a key among its elements, of which columns count first.
+    fn position_of(&self, key: &ExpressionKey) -> Option<usize> {
+        let read: BTreeSet<String> = key.value.stored_names().collect();
+        let columns = self.columns.iter().map(|own| key.compares_column && read.contains(own));
+        let others = self.expressions.iter().map(|own| key.is_computed() && *own == read);
+        columns.chain(others).position(|fits| fits)
     }
 
     fn of_definition(index: &IndexDefinition) -> Self {
@@ -164,7 +175,8 @@ impl ScanSpec {
         if names.is_empty() {
             let order = self.order.as_ref().filter(|order| order.rows.is_some());
             names.extend(order.and_then(|order| self.index_on(&order.column)));
-            names.extend(self.expression_order.as_ref().and_then(|own| self.index_for(&own.key)));
+            let first = self.expression_order.as_ref().and_then(|own| own.keys.first());
+            names.extend(first.and_then(|(key, _)| self.index_for(key)));
             names.extend(by_tests(|_| true));
         }
         names.into_iter().collect()
@@ -185,14 +197,39 @@ impl ScanSpec {
         })
     }
 
-    /// Lets a scan use the indexes. The columns must have the names of the chunk store.
-    pub(super) fn add_lookups(&self, scan: Scan) -> Scan {
-        self.indexed_branches().fold(scan.with_lookups(self.index_lookups()), |scan, branches| {
-            scan.with_branches(branches.iter().map(|own| self.group_tests(&[], own)).collect())
-        })
+    /// Returns the tests that all rows pass. Here and below, the columns must have the names of the chunk store.
+    pub(super) fn tests_by_key(&self) -> impl Iterator<Item = (Arc<ExpressionKey>, &Test)> {
+        let of_terms = self.predicate.terms.iter().filter_map(|term| {
+            let column =
+                self.columns.iter().chain(&self.tested).find(|own| own.name == term.column)?;
+            Some((Arc::new(ExpressionKey::of_column(column)), &term.test))
+        });
+        of_terms.chain(self.expression_lookups.iter().map(|own| (Arc::clone(&own.key), &own.test)))
     }
 
-    /// Returns the lookups that all rows of such a scan pass.
+    /// Returns as many keys as possible that have one value in all rows, and share an index with this one.
+    pub(super) fn fixed_keys_beside(&self, key: &ExpressionKey) -> Vec<Arc<ExpressionKey>> {
+        let indexes = self.indexes.iter().filter(|index| index.position_of(key).is_some());
+        let fixed = indexes.map(|index| {
+            let fixed = self.tests_by_key().filter(|(_, test)| IndexLookup::fixes_value(test));
+            BTreeMap::from_iter(fixed.filter_map(|(key, _)| Some((index.position_of(&key)?, key))))
+        });
+        fixed.max_by_key(BTreeMap::len).into_iter().flat_map(BTreeMap::into_values).collect()
+    }
+
+    /// Lets a scan use the indexes, beginning with that of its `first` rows.
+    pub(super) fn add_lookups(&self, scan: Scan, first: Option<&IndexLookup>) -> Scan {
+        let lookups = first.cloned().into_iter().chain(self.index_lookups()).collect();
+        self.lookups_of_ors().fold(scan.with_lookups(lookups), Scan::with_branches)
+    }
+
+    /// Returns for each OR the lookups of its branches.
+    pub(super) fn lookups_of_ors(&self) -> impl Iterator<Item = Vec<Vec<IndexLookup>>> {
+        self.indexed_branches()
+            .map(|all| all.iter().map(|own| self.group_tests(&[], own)).collect())
+    }
+
+    /// Returns the lookups that all rows pass.
     pub(super) fn index_lookups(&self) -> Vec<IndexLookup> {
         self.group_tests(&self.predicate.terms, &self.expression_lookups)
     }

@@ -24,8 +24,11 @@ use hypertide_proto::{
     predicate::{Term, Test},
 };
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
+use hypertide_storage::{
+    ChunkStore, IndexLookup, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top,
+};
 
+use self::index_bounds::IndexBound;
 use super::{
     TextCondition,
     bind::Above,
@@ -288,8 +291,13 @@ impl Reader {
         }
     }
 
-    /// Starts a scan of the rows of a chunk that pass the conditions of a specification.
-    fn filtered_scan(&self, spec: &ScanSpec, chunk: &ScannedChunk) -> Result<Scan> {
+    /// Starts a scan of the rows of a chunk that pass the conditions of a specification, of which only the `first` may be needed.
+    fn filtered_scan(
+        &self,
+        spec: &ScanSpec,
+        chunk: &ScannedChunk,
+        first: Option<&IndexLookup>,
+    ) -> Result<Scan> {
         let binding = &self.bound.binding;
         let mut predicate = spec.predicate.clone();
         predicate.terms.extend(self.range_terms(chunk).into_iter().flatten());
@@ -306,7 +314,7 @@ impl Reader {
         let scan = binding.store.scan(request).map_err(store_error)?;
         let scan = scan.knowing(spec.tested_schema()).with_shortcuts(binding.shortcuts);
         let texts = spec.text_conditions.iter().map(TextCondition::to_filter);
-        Ok(spec.add_lookups(scan.with_text_filters(texts.collect())))
+        Ok(spec.add_lookups(scan.with_text_filters(texts.collect()), first))
     }
 
     /// Starts the scan of a chunk with everything that lets it skip rows.
@@ -314,12 +322,20 @@ impl Reader {
         self.spec.enter_chunk(chunk.id);
         let binding = &self.bound.binding;
         binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
-        let mut scan = self.filtered_scan(&self.spec, &chunk)?;
-        if let Some(bounded) = self.bound_by_index(&mut scan, &chunk)? {
-            scan = bounded;
-        } else if let Some(order) = self.order_with_first_nulls() {
-            scan =
-                self.filtered_scan(&self.spec.with_test(&order.column, Test::IsNotNull), &chunk)?;
+        let mut scan = self.filtered_scan(&self.spec, &chunk, None)?;
+        let bound = self.bound_by_index(&mut scan, &chunk)?;
+        let (term, first, tuples) = match &bound {
+            Some(IndexBound::Column(column, test)) => (Some((*column, test)), None, None),
+            Some(IndexBound::Expression(first)) => (None, Some(first), None),
+            Some(IndexBound::Tuple(first)) => (None, Some(first), Some(first)),
+            None => (None, None, None),
+        };
+        let without_nulls =
+            self.order_with_first_nulls().map(|own| (&*own.column, &Test::IsNotNull));
+        if let Some((column, test)) = term.or(without_nulls) {
+            scan = self.filtered_scan(&self.spec.with_test(column, test.clone()), &chunk, first)?;
+        } else if first.is_some() {
+            scan = self.filtered_scan(&self.spec, &chunk, first)?;
         }
         if let Some(ranges) = chunk.since.take() {
             let Some(time) = &self.spec.time else {
@@ -349,8 +365,11 @@ impl Reader {
         }
         binding.totals.add(ScanStats::default(), scan.stats());
         if let Some(order) = self.order_with_first_nulls() {
-            let mut nulls =
-                self.filtered_scan(&self.spec.with_test(&order.column, Test::IsNull), &chunk)?;
+            let mut nulls = self.filtered_scan(
+                &self.spec.with_test(&order.column, Test::IsNull),
+                &chunk,
+                tuples,
+            )?;
             if let (Some(rows), NullOrder::First) = (order.rows, order.nulls) {
                 nulls = nulls.limit(rows as u64);
             }

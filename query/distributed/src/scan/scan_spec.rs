@@ -145,7 +145,7 @@ pub struct ScanSpec {
     /// The same for each of its ORs, by branches.
     #[serde(skip)]
     pub branch_lookups: Vec<Arc<[Vec<ExpressionLookup>]>>,
-    /// The same for the sort above, unless `order` knows its rows.
+    /// The same for the sort above.
     #[serde(skip)]
     pub expression_order: Option<Arc<ExpressionOrder>>,
     /// Further lookups, by the keys of joins on the access node.

@@ -1,10 +1,11 @@
 //! Indexes of ordinary tables: they give the same answers as scans, read few blocks, and appear in plans.
 
 mod branches;
+mod orders;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::cluster::Cluster;
+use super::{cluster::Cluster, series_queries::sum_counter};
 use crate::Session;
 
 /// Enough for three blocks, of which zone maps exclude none.
@@ -34,6 +35,31 @@ fn start() -> (Cluster, Session) {
     }
     cluster.flush();
     (cluster, session)
+}
+
+/// Runs some statements, and returns sessions that use programs, plans with indexes, and scans.
+fn sessions_of(statements: &[&str]) -> (Cluster, [Session; 3]) {
+    let cluster = Cluster::start(1);
+    let [mut cached, mut planning, mut scanning] = [0; 3].map(|_| cluster.session());
+    must(&cluster, &mut planning, "SET hypertide.enable_plan_cache = off");
+    must(&cluster, &mut scanning, "SET hypertide.enable_indexes = off");
+    for sql in statements {
+        must(&cluster, &mut cached, sql);
+    }
+    cluster.flush();
+    (cluster, [cached, planning, scanning])
+}
+
+fn compare(cluster: &Cluster, [cached, planning, scanning]: &mut [Session; 3], query: &str) {
+    let expected = must(cluster, scanning, query);
+    (0..4).for_each(|_| assert_eq!(must(cluster, cached, query), expected, "{query}"));
+    assert_eq!(must(cluster, planning, query), expected, "{query}");
+}
+
+/// Returns the number of rows that the scan of a query gives to the operators above.
+fn rows_scanned(cluster: &Cluster, session: &mut Session, query: &str) -> u64 {
+    let plan = must(cluster, session, &format!("EXPLAIN (ANALYZE, VERBOSE) {query}"));
+    sum_counter(&plan, "ChunkScanExec", "rows=")
 }
 
 /// Returns the number of blocks that all scans of a query read.

@@ -84,17 +84,17 @@ impl SeriesTables {
 
     /// Returns the sum of a counter over the operators of the data nodes whose line contains a text.
     fn count(&mut self, sql: &str, operator: &str, counter: &str) -> u64 {
-        let plan = self.run(&format!("EXPLAIN (ANALYZE, VERBOSE) {sql}"));
-        let lines = plan.lines().filter(|line| line.contains(operator));
-        let numbers = lines.filter_map(|line| line.split_once(counter)).map(|(_, rest)| {
-            rest.split(|letter: char| !letter.is_ascii_digit())
-                .next()
-                .unwrap()
-                .parse::<u64>()
-                .unwrap()
-        });
-        numbers.reduce(|one, other| one + other).unwrap_or_else(|| panic!("{plan}"))
+        sum_counter(&self.run(&format!("EXPLAIN (ANALYZE, VERBOSE) {sql}")), operator, counter)
     }
+}
+
+/// Returns the sum of a counter over the operators of an analyzed plan that have this name.
+pub(super) fn sum_counter(plan: &str, operator: &str, counter: &str) -> u64 {
+    let lines = plan.lines().filter(|line| line.contains(operator));
+    let numbers = lines.filter_map(|line| line.split_once(counter)).map(|(_, rest)| {
+        rest.split(|letter: char| !letter.is_ascii_digit()).next().unwrap().parse::<u64>().unwrap()
+    });
+    numbers.reduce(|one, other| one + other).unwrap_or_else(|| panic!("{plan}"))
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use arrow::{
     array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch},
     buffer::BooleanBuffer,
-    compute::{SortOptions, concat_batches, filter_record_batch, kernels::rank::rank},
+    compute::{SortOptions, concat_batches, filter_record_batch},
+    row::{RowConverter, SortField},
 };
 use datafusion::{
     common::plan_datafusion_err,
@@ -19,7 +20,7 @@ use futures::TryStreamExt as _;
 use hypertide_distributed::{
     Binding, ChunkScanExec, ExpressionKey, ExpressionLookup, ExpressionOrder, NullOrder,
     ScanExpression, ScanOrder, ScannedChunk, bind,
-    lookup::{KeyOrder, LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX, WantedRows},
+    lookup::{LOOKUP_BYTES_MAX, LOOKUP_ROWS_MAX, WantedRows},
 };
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -75,7 +76,7 @@ impl DecodedLookup {
     /// Refuses a request for keys that the shape lacks.
     pub(super) fn check(&self, wanted: &WantedRows) -> Result<(), RpcError> {
         let tests = wanted.tests.iter().chain(wanted.branches.iter().flatten());
-        let mut keys = tests.map(|(key, _)| *key).chain(wanted.order.map(|own| own.key));
+        let mut keys = tests.map(|(key, _)| *key).chain(wanted.order.iter().map(|own| own.key));
         match keys.all(|key| key < self.keys.len()) {
             true => Ok(()),
             false => Err(RpcError::new(Code::Invalid, "the lookup has no such key")),
@@ -100,7 +101,8 @@ impl DecodedLookup {
         let (mut parts, mut count, mut bytes) = (Vec::new(), 0, 0);
         for branch in &wanted.branches {
             let tests = [wanted.tests.as_slice(), branch].concat();
-            let own = WantedRows { tests, branches: Vec::new(), ..*wanted };
+            let own =
+                WantedRows { tests, branches: Vec::new(), order: wanted.order.clone(), ..*wanted };
             let Some(rows) = self.collect(start(&own)?, &own).await? else { return Ok(None) };
             count += rows.num_rows();
             bytes += bytes_of(&rows);
@@ -150,20 +152,19 @@ impl DecodedLookup {
                 );
             }
         }
-        if let Some(KeyOrder { key, descending, nulls_first }) = wanted.order
-            && let Some((key, rows)) = self.key(key).indexed.clone().zip(wanted.first)
-        {
+        let keys = wanted.order.iter();
+        let keys = keys.map_while(|own| Some((self.key(own.key).indexed.clone()?, own.options())));
+        if let Some(rows) = wanted.first.filter(|_| !wanted.order.is_empty()) {
             let conditions =
                 computed.iter().map(|&(value, test)| (value.clone(), test.clone())).collect();
-            let options = SortOptions { descending, nulls_first };
             spec.expression_order =
-                Some(Arc::new(ExpressionOrder { key, options, rows, conditions }));
+                Some(Arc::new(ExpressionOrder { keys: keys.collect(), rows, conditions }));
         }
-        let first =
-            wanted.first.filter(|rows| *rows > 0 && computed.is_empty() && wanted.order.is_none());
+        // The scan cannot count rows that a computed key may exclude.
+        let first = wanted.first.filter(|rows| *rows > 0 && computed.is_empty());
         match spec.order.take() {
             Some(order) => spec.order = first.map(|_| ScanOrder { rows: first, ..order }),
-            None => spec.limit = first.map(|rows| rows as u64),
+            None => spec.limit = first.filter(|_| wanted.order.is_empty()).map(|rows| rows as u64),
         }
         Arc::new(self.scan.with_similar(spec))
     }
@@ -196,25 +197,31 @@ impl DecodedLookup {
         let Some(first) = wanted.first.filter(|first| rows.num_rows() >= *first) else {
             return Ok((rows, false));
         };
-        Ok(match self.sort_values(&rows, wanted)? {
-            Some((values, options)) => (keep_first(&rows, &values, options, first)?, false),
-            None => (rows.slice(0, first), true),
+        let order = self.sort_values(&rows, wanted)?;
+        Ok(match order.is_empty() || first == 0 {
+            true => (rows.slice(0, first), true),
+            false => (keep_first(&rows, order, first)?, false),
         })
     }
 
-    /// Returns the values by which rows are ordered; `None` if any will do.
+    /// Returns the values by which rows are ordered; none if any will do.
     fn sort_values(
         &self,
         rows: &RecordBatch,
         wanted: &WantedRows,
-    ) -> Result<Option<(ArrayRef, SortOptions)>> {
-        if let Some(KeyOrder { key, descending, nulls_first }) = wanted.order {
-            let values = self.key(key).evaluate(rows)?;
-            return Ok(Some((values, SortOptions { descending, nulls_first })));
+    ) -> Result<Vec<(ArrayRef, SortOptions)>> {
+        if let (Some(order), []) = (&self.scan.spec().order, wanted.order.as_slice()) {
+            let options = SortOptions::new(order.descending, order.nulls != NullOrder::Last);
+            return Ok(vec![(
+                Arc::clone(rows.column(rows.schema_ref().index_of(&order.column)?)),
+                options,
+            )]);
         }
-        let Some(order) = &self.scan.spec().order else { return Ok(None) };
-        let values = Arc::clone(rows.column(rows.schema_ref().index_of(&order.column)?));
-        Ok(Some((values, SortOptions::new(order.descending, order.nulls != NullOrder::Last))))
+        wanted
+            .order
+            .iter()
+            .map(|own| Ok((self.key(own.key).evaluate(rows)?, own.options())))
+            .collect()
     }
 
     fn filter_by_computed_keys(
@@ -245,18 +252,19 @@ const fn fits_reply(rows: usize, bytes: usize) -> bool {
 /// Returns the first `count` rows in an order, and those that tie with the last one.
 fn keep_first(
     rows: &RecordBatch,
-    values: &ArrayRef,
-    options: SortOptions,
+    order: Vec<(ArrayRef, SortOptions)>,
     count: usize,
 ) -> Result<RecordBatch> {
-    let values = &match values.data_type().is_floating() {
-        true => comparison_keys(values, PgType::FLOAT8)?,
-        false => Arc::clone(values),
-    };
-    // Equal values share the greatest of their ranks.
-    let ranks = rank(values, Some(options))?;
-    let last = ranks.iter().filter(|rank| **rank as usize >= count).min();
-    let are_kept: Vec<bool> =
-        ranks.iter().map(|rank| last.is_none_or(|last| rank <= last)).collect();
+    let (mut fields, mut columns) = (Vec::new(), Vec::new());
+    for (mut values, options) in order {
+        if values.data_type().is_floating() {
+            values = comparison_keys(&values, PgType::FLOAT8)?;
+        }
+        fields.push(SortField::new_with_options(values.data_type().clone(), options));
+        columns.push(values);
+    }
+    let keys = RowConverter::new(fields)?.convert_columns(&columns)?;
+    let last = *Vec::from_iter(&keys).select_nth_unstable(count - 1).1;
+    let are_kept: Vec<bool> = keys.iter().map(|key| key <= last).collect();
     Ok(filter_record_batch(rows, &BooleanArray::from(are_kept))?)
 }

@@ -19,6 +19,7 @@ use self::lookup_choice::limit_below;
 use super::{
     fit_forms::{has_small_constants, is_constant_call, is_repeatable},
     join_tree::{JoinInput, JoinTree, filter_input, is_volatile},
+    limited_join::{JoinLimit, LimitedJoin},
     recursion::read_last_step,
     steps::{JoinSource, JoinStep, Pipeline, ProgramStep, RowCounts, TypedValue},
     subprogram::{RowSubprogram, first_rows, plain_type},
@@ -74,6 +75,8 @@ struct JoinChoice {
     /// The conditions that the step does not settle.
     remaining: Vec<Scalar>,
     size: ExpectedRows,
+    /// `None` if it reads all its rows at once.
+    limit: Option<JoinLimit>,
 }
 
 /// Estimates of the rows of an input, from few to many.
@@ -281,25 +284,38 @@ impl<'a> ProgramCompiler<'a> {
         mut tree: JoinTree<'_>,
         limit: Option<&Limit>,
     ) -> Option<OpenPipeline> {
-        let limit = limit.filter(|_| tree.inputs.len() == 1);
-        let mut pipeline = OpenPipeline::default();
-        loop {
-            self.apply_ready(&mut pipeline, &mut tree)?;
-            if tree.inputs.is_empty() {
-                return (tree.conditions.is_empty() && tree.computed.is_empty())
-                    .then_some(pipeline);
-            }
+        let is_ordered = limit.is_some_and(|own| !own.order.is_empty());
+        let limit = limit.map(|own| limit_below(own, &tree.computed));
+        let (mut pipeline, mut limited) = (OpenPipeline::default(), Vec::new());
+        self.apply_ready(&mut pipeline, &mut tree)?;
+        while !tree.inputs.is_empty() {
             let choices = tree.inputs.iter().enumerate().filter_map(|(at, input)| {
-                Some((at, self.choose(input, &tree.conditions, &pipeline.columns, limit)?))
+                Some((at, self.choose(input, &tree.conditions, &pipeline.columns, limit.as_ref())?))
             });
-            let (at, best) =
-                choices.min_by_key(|(_, own)| (own.step.left_conditions.is_some(), own.size))?;
+            let (at, best) = choices.min_by_key(|(_, own)| {
+                (own.step.left_conditions.is_some(), own.size, is_ordered && own.limit.is_none())
+            })?;
             if tree.inputs.remove(at).left_conditions.is_none() {
                 tree.conditions = best.remaining;
             }
             pipeline.columns.extend(best.columns);
-            pipeline.steps.push(ProgramStep::Join(Box::new(best.step)));
+            match best.limit {
+                Some(limit) => {
+                    limited.push((std::mem::take(&mut pipeline.steps), best.step, limit))
+                }
+                None => pipeline.steps.push(ProgramStep::Join(Box::new(best.step))),
+            }
+            self.apply_ready(&mut pipeline, &mut tree)?;
         }
+        for (earlier, join, limit) in limited.into_iter().rev() {
+            let later = std::mem::replace(&mut pipeline.steps, earlier);
+            pipeline.steps.push(ProgramStep::LimitedJoin(Box::new(LimitedJoin {
+                join,
+                limit,
+                later,
+            })));
+        }
+        (tree.conditions.is_empty() && tree.computed.is_empty()).then_some(pipeline)
     }
 
     fn compile_full_join(&mut self, join: &Join) -> Option<OpenPipeline> {
@@ -486,7 +502,13 @@ impl JoinChoice {
             left_conditions: None,
             is_full: false,
         };
-        Self { step, columns, remaining: remaining.to_vec(), size: ExpectedRows::WithoutLookup }
+        Self {
+            step,
+            columns,
+            remaining: remaining.to_vec(),
+            size: ExpectedRows::WithoutLookup,
+            limit: None,
+        }
     }
 }
 

@@ -26,6 +26,7 @@ use hypertide_sql::{
 };
 
 use super::{
+    limited_join::LimitedJoin,
     lookup_tests::LookupTests,
     operator::OperatorStep,
     recursion::RecursionStep,
@@ -56,6 +57,7 @@ pub(super) struct Pipeline {
 pub(super) enum ProgramStep {
     /// Adds the columns of another input.
     Join(Box<JoinStep>),
+    LimitedJoin(Box<LimitedJoin>),
     Filter(CompiledExpression),
     /// Adds a column.
     Compute(CompiledExpression),
@@ -82,8 +84,8 @@ pub(super) struct JoinStep {
 
 #[derive(Debug)]
 pub(super) enum JoinSource {
-    /// A table. It may return only the rows that these counts need.
-    Stored(Box<TableLookup>, LookupTests, Option<Box<RowCounts>>),
+    /// An ordinary table.
+    Stored(Box<TableLookup>, LookupTests),
     /// A [`RowsTable`].
     Given(Arc<dyn TableProvider>),
     /// The [slot](crate::table_slot) with this number.
@@ -130,48 +132,59 @@ pub(super) struct ProgramRun<'a> {
 }
 
 impl Pipeline {
-    /// Runs all steps, even without rows: a transaction block must know each table that it has read.
-    pub(super) fn run<'a>(
-        &'a self,
-        run: ProgramRun<'a>,
-    ) -> BoxFuture<'a, Result<ProgramRows, Error>> {
-        Box::pin(async move {
-            let mut rows = ProgramRows::ONE;
-            for step in &self.steps {
-                match step {
-                    ProgramStep::Join(join) => rows = Box::pin(join.run(&rows, run)).await?,
-                    ProgramStep::Filter(condition) => {
-                        rows = rows.filter(&run.test(condition, &rows).await?)?;
-                    }
-                    ProgramStep::Compute(value) => {
-                        let values = run.evaluate(value, &rows).await?;
-                        rows.columns.push(values);
-                    }
-                    ProgramStep::Number => {
-                        rows.columns
-                            .push(Arc::new(Int64Array::from_iter_values((0..).take(rows.count))));
-                    }
-                    ProgramStep::Subquery(step) => Box::pin(step.add_to(&mut rows, run)).await?,
-                    ProgramStep::Limit(order, counts) => {
-                        rows = Box::pin(limit_rows(rows, order, counts, run)).await?;
-                    }
-                }
-            }
-            Ok(rows.project(&self.outputs))
-        })
+    pub(super) async fn run(&self, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
+        Ok(run_steps(&self.steps, ProgramRows::ONE, run).await?.project(&self.outputs))
     }
 }
 
+/// Runs all steps, even without rows: a transaction block must know each table that it has read.
+pub(super) fn run_steps<'a>(
+    steps: &'a [ProgramStep],
+    mut rows: ProgramRows,
+    run: ProgramRun<'a>,
+) -> BoxFuture<'a, Result<ProgramRows, Error>> {
+    Box::pin(async move {
+        for step in steps {
+            match step {
+                ProgramStep::Join(join) => (rows, _) = Box::pin(join.run(&rows, None, run)).await?,
+                ProgramStep::LimitedJoin(join) => rows = Box::pin(join.run(&rows, run)).await?,
+                ProgramStep::Filter(condition) => {
+                    rows = rows.filter(&run.test(condition, &rows).await?)?;
+                }
+                ProgramStep::Compute(value) => {
+                    let values = run.evaluate(value, &rows).await?;
+                    rows.columns.push(values);
+                }
+                ProgramStep::Number => {
+                    rows.columns
+                        .push(Arc::new(Int64Array::from_iter_values((0..).take(rows.count))));
+                }
+                ProgramStep::Subquery(step) => Box::pin(step.add_to(&mut rows, run)).await?,
+                ProgramStep::Limit(order, counts) => {
+                    rows = Box::pin(limit_rows(rows, order, counts, run)).await?;
+                }
+            }
+        }
+        Ok(rows)
+    })
+}
+
 impl JoinStep {
-    async fn run(&self, earlier: &ProgramRows, run: ProgramRun<'_>) -> Result<ProgramRows, Error> {
-        let (found, pairs) = self.source.read(earlier, run).await?;
-        let mut found = found.project(&self.columns);
+    /// Joins the rows of the source, of a table perhaps only the `first` ones. Also returns how many it has read.
+    pub(super) async fn run(
+        &self,
+        earlier: &ProgramRows,
+        first: Option<usize>,
+        run: ProgramRun<'_>,
+    ) -> Result<(ProgramRows, usize), Error> {
+        let (found, pairs) = self.source.read(earlier, first, run).await?;
+        let (mut found, count) = (found.project(&self.columns), found.count);
         for value in &self.computed {
             let values = run.evaluate(value, &found).await?;
             found.columns.push(values);
         }
         if earlier.count == 1 && earlier.columns.is_empty() && self.left_conditions.is_none() {
-            return Ok(found);
+            return Ok((found, count));
         }
         let mut pairs = match pairs {
             Some(pairs) => pairs,
@@ -190,14 +203,14 @@ impl JoinStep {
         }
         let joined = earlier.join(&found, &pairs)?;
         if !self.is_full {
-            return Ok(joined);
+            return Ok((joined, count));
         }
         let paired: HashSet<u32> = pairs.iter().filter_map(|(_, other)| *other).collect();
         let alone = (0..).take(found.count).filter(|row| !paired.contains(row));
         let alone = UInt32Array::from_iter_values(alone);
         let mut columns = earlier.take(&UInt32Array::new_null(alone.len()))?;
         columns.extend(found.take(&alone)?);
-        ProgramRows::concat(&[joined, ProgramRows { count: alone.len(), columns }])
+        Ok((ProgramRows::concat(&[joined, ProgramRows { count: alone.len(), columns }])?, count))
     }
 
     /// Returns the positions of the rows that may match, in ascending order.
@@ -236,18 +249,13 @@ impl JoinSource {
     async fn read(
         &self,
         earlier: &ProgramRows,
+        first: Option<usize>,
         run: ProgramRun<'_>,
     ) -> Result<(ProgramRows, Option<Vec<RowPair>>), Error> {
         let rows = match self {
-            Self::Stored(lookup, tests, counts) => {
+            Self::Stored(lookup, tests) => {
                 let mut wanted = tests.evaluate(earlier, run).await?;
-                if earlier.count == 0 {
-                    wanted.first = Some(0);
-                } else if let Some(counts) = counts {
-                    let (skip, fetch) = counts.evaluate(run).await?;
-                    wanted.first = fetch.map(|fetch| fetch.saturating_add(skip));
-                    wanted.first.take_if(|first| *first > LOOKUP_ROWS_MAX);
-                }
+                wanted.first = if earlier.count == 0 { Some(0) } else { first };
                 Box::pin(lookup.fetch(wanted, run.context()?)).await?.into()
             }
             Self::Given(table) => {
@@ -287,7 +295,10 @@ impl JoinSource {
 
 impl RowCounts {
     /// Returns the numbers of rows to skip and to return.
-    async fn evaluate(&self, run: ProgramRun<'_>) -> Result<(usize, Option<usize>), Error> {
+    pub(super) async fn evaluate(
+        &self,
+        run: ProgramRun<'_>,
+    ) -> Result<(usize, Option<usize>), Error> {
         let mut counts = [None; 2];
         for (count, value) in counts.iter_mut().zip([&self.skip, &self.fetch]) {
             let Some(value) = value else { continue };

@@ -12,7 +12,7 @@ use datafusion::{
     common::plan_err,
     error::Result,
     execution::TaskContext,
-    physical_expr::PhysicalExprRef,
+    physical_expr::{PhysicalExprRef, expressions},
     physical_plan::{empty::EmptyExec, projection::ProjectionExec},
 };
 use datafusion_proto::bytes::{
@@ -62,8 +62,8 @@ pub struct EncodedLookup {
 /// The order of a sort with a limit, or of `min` or `max`, above the scan. An index may exclude the other rows.
 #[derive(Debug, PartialEq)]
 pub struct ExpressionOrder {
-    pub key: Arc<ExpressionKey>,
-    pub options: SortOptions,
+    /// Its leading keys.
+    pub keys: Vec<(Arc<ExpressionKey>, SortOptions)>,
     /// Number of rows needed, beside those that tie with the last one.
     pub rows: usize,
     /// All tests that a row must pass on its way to the sort.
@@ -117,6 +117,18 @@ impl PartialEq for ScanExpression {
 }
 
 impl ExpressionKey {
+    pub(in crate::scan) fn of_column(column: &Column) -> Self {
+        let expression = Arc::new(expressions::Column::new(&column.name, 0));
+        let value = ScanExpression { columns: vec![column.clone()], expression };
+        Self { value, definition: Bytes::new(), compares_column: true }
+    }
+
+    /// Returns true if both have the same index.
+    pub(in crate::scan) fn is_like(&self, other: &Self) -> bool {
+        self.definition == other.definition
+            && self.value.stored_names().eq(other.value.stored_names())
+    }
+
     pub(in crate::scan) fn is_computed(&self) -> bool {
         !self.definition.is_empty()
     }

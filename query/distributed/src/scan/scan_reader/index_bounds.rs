@@ -1,38 +1,75 @@
 //! Narrows the scan for `ORDER BY … LIMIT`: an index guesses a value that the first rows reach, and a probe counts the rows up to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use arrow::{array::RecordBatch, compute::filter_record_batch};
+use arrow::{
+    array::RecordBatch,
+    compute::{SortOptions, filter_record_batch},
+};
 use datafusion::error::Result;
 use hypertide_proto::predicate::Test;
-use hypertide_storage::{IndexKey, IndexLookup, Scan, passing};
+use hypertide_storage::{IndexKey, IndexLookup, Scan, TupleOrder, passing};
 
 use super::{Reader, store_error};
-use crate::{ExpressionOrder, ScanExpression, ScanOrder, ScanSpec, ScannedChunk};
+use crate::{ExpressionKey, ExpressionOrder, ScanExpression, ScanOrder, ScanSpec, ScannedChunk};
 
 /// Factor between two guesses of the rows of an index that a top-k scan needs, and their greatest number.
 const GUESS_FACTOR: usize = 16;
 const GUESSED_ROWS_MAX: usize = 16_384;
 
+/// A condition that the first rows pass, and few others.
+pub(super) enum IndexBound<'a> {
+    Column(&'a str, Test),
+    Expression(IndexLookup),
+    /// Unlike the others, it also holds for the NULLs that come first in a [`ScanOrder`].
+    Tuple(IndexLookup),
+}
+
+type SortKeys = [(Arc<ExpressionKey>, SortOptions)];
+
 impl Reader {
-    /// Returns a scan of the first rows and few others, if an index of the order finds them.
+    /// Returns the bound that an index of the order gives.
     pub(super) fn bound_by_index(
         &self,
         scan: &mut Scan,
         chunk: &ScannedChunk,
-    ) -> Result<Option<Scan>> {
+    ) -> Result<Option<IndexBound<'_>>> {
         let spec = &self.spec;
         let column = spec
             .order
             .as_ref()
             .filter(|own| own.rows.is_some() && spec.index_on_stored(&own.column).is_some());
-        let expression =
-            spec.expression_order.as_ref().filter(|own| spec.index_for(&own.key).is_some());
-        let has_list = || spec.index_lookups().iter().any(IndexLookup::has_list);
-        match (column, expression) {
-            (Some(order), _) if !has_list() => self.bound_column(order, scan, chunk),
-            (None, Some(order)) if !has_list() => self.bound_expression(order, scan, chunk),
-            _ => Ok(None),
+        let order = spec.expression_order.as_deref();
+        let keys = order.iter().flat_map(|own| &own.keys);
+        let keys: Vec<_> =
+            keys.take_while(|(key, _)| spec.index_for(key).is_some()).cloned().collect();
+        if (column.is_none() && keys.is_empty())
+            || (spec.index_lookups().iter().any(IndexLookup::has_list) && scan.finds_few_rows())
+        {
+            return Ok(None);
+        }
+        if let Some(order) = order
+            && let Some(first) = self.bound_tuple(&keys, order, scan, chunk)?
+        {
+            return Ok(Some(IndexBound::Tuple(first)));
+        }
+        match (column, order.zip(keys.first())) {
+            (Some(order), _) => self.bound_column(order, scan, chunk),
+            (None, Some((order, (key, options)))) => {
+                let mut range = self.range_of(key)?;
+                // Any comparison of the key rejects NULL, and another scan may read those of a column.
+                let with_nulls = options.nulls_first
+                    && range.tests.iter().all(|own| *own == Test::IsNull)
+                    && self.order_with_first_nulls().is_none();
+                let read = self.spec_reading(keys.split_at(1).0, order, chunk);
+                let is_found =
+                    self.shorten((&mut range, options.descending), (order, &read), scan, chunk)?;
+                Ok(is_found.then_some(IndexBound::Expression(IndexLookup { with_nulls, ..range })))
+            }
+            (None, None) => Ok(None),
         }
     }
 
@@ -41,84 +78,104 @@ impl Reader {
         order: &ScanOrder,
         scan: &mut Scan,
         chunk: &ScannedChunk,
-    ) -> Result<Option<Scan>> {
+    ) -> Result<Option<IndexBound<'_>>> {
         let column = self.spec.columns.iter().find(|own| own.name == order.column);
         let Some((column, wanted)) = column.zip(order.rows) else { return Ok(None) };
-        let key = IndexKey::of_column(&column.name).for_order_of(&column.column_type.to_stored());
-        let range = IndexLookup::new(key, self.tests_of(&column.name));
+        let range = self.range_of(&Arc::new(ExpressionKey::of_column(column)))?;
         for count in guess_counts(wanted) {
             let Some(test) = scan.bound_first(&range, order.descending, count) else { break };
-            let spec = self.spec.with_test(&column.name, test);
-            let mut probe = self.filtered_scan(&spec, chunk)?.limit(wanted as u64);
+            let spec = self.spec.with_test(&column.name, test.clone());
+            let mut probe = self.filtered_scan(&spec, chunk, None)?.limit(wanted as u64);
             let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
             if found.map_err(store_error)? == wanted {
-                return self.filtered_scan(&spec, chunk).map(Some);
+                return Ok(Some(IndexBound::Column(&column.name, test)));
             }
         }
         Ok(None)
     }
 
-    fn bound_expression(
+    /// Uses one index over the fixed values and the keys of an order, unless that of its first key does as well.
+    fn bound_tuple(
         &self,
+        keys: &SortKeys,
         order: &ExpressionOrder,
         scan: &mut Scan,
         chunk: &ScannedChunk,
-    ) -> Result<Option<Scan>> {
-        let ExpressionOrder { key, options, rows: wanted, conditions } = order;
-        let lookups = self.spec.expression_lookups.iter();
-        let tests = match key.is_computed() {
-            true => lookups
-                .filter(|own| own.key.definition == key.definition)
-                .map(|own| own.test.clone())
-                .collect(),
-            false => key.value.stored_names().flat_map(|name| self.tests_of(&name)).collect(),
+    ) -> Result<Option<IndexLookup>> {
+        let Some(((first, _), later)) = keys.split_first() else { return Ok(None) };
+        let mut fixed = self.spec.fixed_keys_beside(first);
+        // Leading keys of the order keep their places, so that the branches of `(a, b) > (1, 2)` share one index.
+        for (key, _) in keys {
+            let Some(at) = fixed.iter().position(|own| own.is_like(key)) else { break };
+            fixed.remove(at);
+        }
+        let first = order_key(first)?;
+        let is_needed = (!fixed.is_empty() && !scan.is_in_order_of(&first))
+            || (!later.is_empty() && scan.has_ties(&first));
+        if !is_needed || scan.finds_few_rows() {
+            return Ok(None);
+        }
+        let fixed = fixed.into_iter().map(|key| (key, SortOptions::new(false, false)));
+        let keys: Vec<_> = fixed.chain(keys.iter().cloned()).collect();
+        let parts =
+            keys.iter().map(|(key, own)| Ok((key.to_index_key(), key.value.data_type()?, *own)));
+        let Some(tuple) = TupleOrder::new(parts.collect::<Result<Vec<_>>>()?) else {
+            return Ok(None);
         };
-        let range =
-            IndexLookup::new(key.to_index_key().for_order_of(&key.value.data_type()?), tests);
-        for count in guess_counts(*wanted) {
-            let Some(test) = scan.bound_first(&range, options.descending, count) else { break };
-            let open = |spec: &ScanSpec, with_nulls| -> Result<Scan> {
-                let tests = range.tests.iter().chain([&test]).cloned().collect();
-                let mut lookups = vec![IndexLookup { key: range.key.clone(), tests, with_nulls }];
-                lookups.extend(spec.index_lookups());
-                Ok(self.filtered_scan(spec, chunk)?.with_lookups(lookups))
-            };
-            let mut all = conditions.clone();
-            all.push((key.value.clone(), test.clone()));
-            let mut found = 0;
-            for rows in open(&self.spec_reading(&all, chunk), false)? {
+        let branches = self.spec.lookups_of_ors().next().unwrap_or_default();
+        let mut range = tuple.lookup(&self.spec.index_lookups(), &branches);
+        if !scan.has_index(&range.key) {
+            return Ok(None);
+        }
+        let read = self.spec_reading(&keys, order, chunk);
+        self.shorten((&mut range, false), (order, &read), scan, chunk)?;
+        Ok(Some(range))
+    }
+
+    /// Ends a range after the first rows of an order. Returns false if no probe has found them.
+    fn shorten(
+        &self,
+        (range, descending): (&mut IndexLookup, bool),
+        (order, read): (&ExpressionOrder, &ScanSpec),
+        scan: &mut Scan,
+        chunk: &ScannedChunk,
+    ) -> Result<bool> {
+        for count in guess_counts(order.rows) {
+            let Some(test) = scan.bound_first(range, descending, count) else { break };
+            let (mut shorter, mut found) = (range.clone(), 0);
+            shorter.tests.push(test.clone());
+            for rows in self.filtered_scan(read, chunk, Some(&shorter))? {
+                let rows = rows.map_err(store_error)?;
                 // The operators above report the error of an expression, if they need its value.
-                let Ok(passed) = count_passing(rows.map_err(store_error)?, &all) else {
-                    return Ok(None);
+                let Ok(passed) = count_passing(rows, &order.conditions, (&range.key, &test)) else {
+                    return Ok(false);
                 };
                 found += passed;
-                if found >= *wanted {
-                    // Another scan reads these NULLs.
-                    if let Some(ScanOrder { column, .. }) = self.order_with_first_nulls() {
-                        return open(&self.spec.with_test(column, Test::IsNotNull), false)
-                            .map(Some);
-                    }
-                    // Any comparison of the key rejects NULL.
-                    let allows_nulls = range.tests.iter().all(|own| *own == Test::IsNull);
-                    return open(&self.spec, options.nulls_first && allows_nulls).map(Some);
+                if found >= order.rows {
+                    *range = shorter;
+                    return Ok(true);
                 }
             }
         }
-        Ok(None)
+        Ok(false)
     }
 
-    fn tests_of(&self, column: &str) -> Vec<Test> {
-        let terms = self.spec.predicate.terms.iter().cloned().chain(self.spec.implied_terms());
-        terms.filter(|term| term.column == column).map(|term| term.test).collect()
+    /// Returns the values that the rows may have for the key of an order.
+    fn range_of(&self, key: &Arc<ExpressionKey>) -> Result<IndexLookup> {
+        let tests = self.spec.tests_by_key().filter(|(own, _)| own.is_like(key));
+        Ok(IndexLookup::new(order_key(key)?, tests.map(|(_, test)| test.clone()).collect()))
     }
 
-    /// Returns the specification of the same rows, with the whole values that some conditions read.
+    /// Returns the specification of the same rows, with the whole values that some keys and the conditions of an order read.
     fn spec_reading(
         &self,
-        conditions: &[(ScanExpression, Test)],
+        keys: &SortKeys,
+        order: &ExpressionOrder,
         chunk: &ScannedChunk,
     ) -> ScanSpec {
-        let columns = conditions.iter().flat_map(|(value, _)| &value.columns);
+        let tested = order.conditions.iter().map(|(value, _)| value);
+        let columns =
+            keys.iter().map(|(key, _)| &key.value).chain(tested).flat_map(|own| &own.columns);
         let columns: BTreeMap<_, _> = columns.map(|own| (own.stored_name(), own)).collect();
         let mut spec = ScanSpec {
             columns: columns.into_values().cloned().collect(),
@@ -132,6 +189,10 @@ impl Reader {
     }
 }
 
+fn order_key(key: &Arc<ExpressionKey>) -> Result<IndexKey> {
+    Ok(key.to_index_key().for_order_of(&key.value.data_type()?))
+}
+
 /// Returns growing numbers of rows, since some of the first ones may be deleted, or fail other conditions.
 fn guess_counts(wanted: usize) -> impl Iterator<Item = usize> {
     let counts = std::iter::successors(Some(wanted.saturating_mul(2)), |count| {
@@ -140,7 +201,11 @@ fn guess_counts(wanted: usize) -> impl Iterator<Item = usize> {
     counts.take_while(|count| (1..=GUESSED_ROWS_MAX).contains(count))
 }
 
-fn count_passing(mut stored: RecordBatch, conditions: &[(ScanExpression, Test)]) -> Result<usize> {
+fn count_passing(
+    mut stored: RecordBatch,
+    conditions: &[(ScanExpression, Test)],
+    (key, bound): (&IndexKey, &Test),
+) -> Result<usize> {
     for (value, test) in conditions {
         if stored.num_rows() == 0 {
             break;
@@ -149,5 +214,8 @@ fn count_passing(mut stored: RecordBatch, conditions: &[(ScanExpression, Test)])
         let read = stored.project(&positions.collect::<Result<Vec<_>, _>>()?)?;
         stored = filter_record_batch(&stored, &passing(test, &value.evaluate(read.columns())?))?;
     }
-    Ok(stored.num_rows())
+    Ok(match stored.num_rows() {
+        0 => 0,
+        _ => passing(bound, &key.evaluate(&stored).map_err(store_error)?).true_count(),
+    })
 }

@@ -2,15 +2,11 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Cluster, ROWS, Session, blocks_read, must};
+use super::{Cluster, ROWS, Session, blocks_read, compare, must, rows_scanned, sessions_of};
 
-/// Returns sessions that use programs, plans with indexes, and scans. The first block alone has `a` from 0 to 99.
+/// The first block alone has `a` from 0 to 99.
 fn start() -> (Cluster, [Session; 3]) {
-    let cluster = Cluster::start(1);
-    let [mut cached, mut planning, mut scanning] = [0; 3].map(|_| cluster.session());
-    must(&cluster, &mut planning, "SET hypertide.enable_plan_cache = off");
-    must(&cluster, &mut scanning, "SET hypertide.enable_indexes = off");
-    for sql in [
+    sessions_of(&[
         "CREATE TABLE w (id int, old int, b numeric, name varchar(9), code char(6), note text)",
         &format!(
             "INSERT INTO w SELECT i, nullif(k / 3, 777), k % 3, nullif('N' || k, 'N-9'), k, CASE k WHEN -9 THEN 'x' END \
@@ -24,17 +20,7 @@ fn start() -> (Cluster, [Session; 3]) {
         "CREATE INDEX by_lower ON w (lower(name))",
         "CREATE INDEX by_code ON w (code)",
         "CREATE INDEX by_note ON w (note)",
-    ] {
-        must(&cluster, &mut cached, sql);
-    }
-    cluster.flush();
-    (cluster, [cached, planning, scanning])
-}
-
-fn compare(cluster: &Cluster, [cached, planning, scanning]: &mut [Session; 3], query: &str) {
-    let expected = must(cluster, scanning, query);
-    (0..4).for_each(|_| assert_eq!(must(cluster, cached, query), expected, "{query}"));
-    assert_eq!(must(cluster, planning, query), expected, "{query}");
+    ])
 }
 
 #[test]
@@ -56,7 +42,8 @@ fn plans_name_the_indexes_of_other_spellings_and_read_few_blocks() {
         (
             "id FROM w WHERE lower(name) LIKE 'n0_' OR starts_with(name, 'N22x') ORDER BY 1",
             "by_lower, by_name",
-            2,
+            // The rows between two sampled texts may lie in any block.
+            3,
         ),
         ("min(a) FROM w WHERE a > 7", "by_pair", 1),
         ("max(a) FROM w WHERE a < 90", "by_pair", 1),
@@ -67,6 +54,8 @@ fn plans_name_the_indexes_of_other_spellings_and_read_few_blocks() {
         assert!(plan.contains(&format!("Indexes: {indexes}\n")), "{query}: {plan}");
         let read = blocks_read(&cluster, &mut sessions[0], query);
         assert!(read <= blocks, "{query}: {read}");
+        let rows = rows_scanned(&cluster, &mut sessions[0], query);
+        assert!(rows < 400, "{query}: {rows}");
         let built =
             format!("SELECT pg_relation_size('{}') > 0", indexes.split(',').next().unwrap());
         assert!(must(&cluster, &mut sessions[0], &built).contains("\nt\n"), "{query}");
@@ -112,6 +101,7 @@ fn random_conditions_give_the_rows_of_a_scan() {
         "SELECT id FROM w WHERE # ORDER BY a, id LIMIT 7",
         "SELECT id FROM w WHERE # ORDER BY a DESC, id LIMIT 12 OFFSET 1",
         "SELECT id FROM w WHERE # ORDER BY lower(name) NULLS FIRST, id LIMIT 50",
+        "SELECT a, b FROM w WHERE # ORDER BY b DESC, a LIMIT 9",
         "SELECT 1 FROM w WHERE # LIMIT 9",
         "SELECT max(a) FROM w WHERE #",
     ];

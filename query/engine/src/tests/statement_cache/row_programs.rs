@@ -39,6 +39,30 @@ const QUERIES: &[(&str, &str)] = &[
         "c.id, o.id FROM c LEFT JOIN o ON o.id = c.id OR o.customer = c.id WHERE c.id < # ORDER BY 1, 2",
         "3|9|0",
     ),
+    (
+        "o.id, mail FROM c JOIN o ON c.id = o.customer WHERE c.price > # ORDER BY o.id DESC LIMIT 9 OFFSET 2",
+        "3|0|9",
+    ),
+    (
+        "o.id FROM o JOIN c ON c.id = o.customer WHERE o.id > # AND ok ORDER BY customer, mail, o.id LIMIT 40",
+        "0|1490|1400",
+    ),
+    (
+        "o.id, mail FROM o LEFT JOIN c ON c.id = o.customer WHERE o.id > # AND ok IS NULL ORDER BY 1 LIMIT 5",
+        "0|1499",
+    ),
+    (
+        "id FROM o WHERE EXISTS (SELECT FROM c WHERE c.id = customer AND c.id > #) ORDER BY id LIMIT 4",
+        "20|39|40",
+    ),
+    (
+        "1 FROM o JOIN o p ON p.customer = o.customer WHERE p.password LIKE # LIMIT 3",
+        "'%7'|'%777'|'x'",
+    ),
+    (
+        "o.id FROM o JOIN c ON c.id = o.id WHERE c.id = # AND (customer IN (SELECT id FROM c) OR customer = 49)",
+        "1|7",
+    ),
     ("name FROM named WHERE number = #", "1|2|4|9"),
     (
         "o.id, c.mail FROM c JOIN o ON c.id = o.customer WHERE o.id BETWEEN # AND 60 ORDER BY 1",

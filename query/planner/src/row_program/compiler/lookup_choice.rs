@@ -13,6 +13,7 @@ use crate::{
     context::QueryContext,
     row_program::{
         key_tests::{KeyTest, TestedTable},
+        limited_join::JoinLimit,
         lookup_tests::{BranchedTests, LookupTests, TestCoverage},
         steps::{JoinSource, TypedValue},
     },
@@ -20,6 +21,13 @@ use crate::{
     stored_table::StoredTable,
     table_lookup::TableLookup,
 };
+
+/// Number of rows beyond a limit that a lookup begins with, if later steps may drop some. With the greater one, listed keys
+/// often give all their rows at once.
+const SPARE_ROWS: usize = 8;
+const SPARE_LISTED_ROWS: usize = 32;
+/// Number of branches that may each turn out to read the whole table.
+const FEW_BRANCHES: usize = 3;
 
 /// The conditions of a table, divided between its lookup and the later steps.
 struct ChosenTests {
@@ -49,27 +57,40 @@ impl ProgramCompiler<'_> {
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
         let ChosenTests { mut keys, tests, remaining, paired_by } =
             self.choose_tests(conditions, &tested, &read)?;
-        let limit = limit.filter(|limit| remaining.is_empty() && limit.fetch.is_some());
+        let limit = limit.filter(|limit| limit.fetch.is_some());
         let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
-        let mut has_order = order.is_some();
-        let by_key = limit.filter(|_| !has_order).and_then(|limit| {
-            let &SortKey { ref expression, descending, nulls_first } = limit.order.first()?;
+        let has_scan_order = order.is_some();
+        let has_tests = !keys.is_empty();
+        let by_keys = limit.iter().flat_map(|limit| &limit.order).map_while(|by| {
+            let &SortKey { ref expression, descending, nulls_first } = by;
             keys.push(self.key_of(expression, &tested)?);
             Some(KeyOrder { key: keys.len() - 1, descending, nulls_first })
         });
+        let by_keys = by_keys.collect();
         let mut lookup =
             TableLookup::new(table.clone(), &Vec::from_iter(read.clone()), &keys, order, self.ctx)?;
-        has_order |= by_key.is_some_and(|own| lookup.order_by(own));
-        let counts = limit.filter(|limit| limit.order.is_empty() || has_order);
-        let counts = counts.and_then(|limit| self.counts_of(limit));
+        let has_order_index = lookup.order_by(by_keys);
         let of_branches = tests.branched.iter().map(|own| expect_of_branches(own, &lookup));
         let size = of_branches.fold(expect_rows(tests.common.iter(), &lookup), Ord::min);
+        // Conditions that remain may take further attempts, each of which would scan the table without an index.
+        let is_cheap = remaining.is_empty() || size < ExpectedRows::Unknown;
+        let limit = limit.filter(|limit| match limit.order.is_empty() {
+            true => is_cheap || !has_tests,
+            false => has_order_index || (has_scan_order && is_cheap),
+        });
+        let spare_rows = match size {
+            _ if remaining.is_empty() => 0,
+            ExpectedRows::ListedKeys => SPARE_LISTED_ROWS,
+            _ => SPARE_ROWS,
+        };
+        let limit =
+            limit.and_then(|own| Some(JoinLimit { counts: self.counts_of(own)?, spare_rows }));
         self.reads_tables = true;
         let positions = scan.columns.iter().map(|(_, at)| read.range(..*at).count()).collect();
-        let source = JoinSource::Stored(Box::new(lookup), tests, counts);
+        let source = JoinSource::Stored(Box::new(lookup), tests);
         let mut choice = JoinChoice::new(source, positions, columns, &remaining);
         choice.step.paired_by = paired_by;
-        Some(JoinChoice { size, ..choice })
+        Some(JoinChoice { size, limit, ..choice })
     }
 
     fn choose_tests(
@@ -98,7 +119,7 @@ impl ProgramCompiler<'_> {
                         None,
                         self.ctx,
                     )
-                    .is_some_and(|lookup| expect_of_branches(own, &lookup) < ExpectedRows::Unknown)
+                    .is_some_and(|lookup| is_worth_splitting(own, &common, &lookup))
                 });
                 if let Some(own) = &branched {
                     settled.extend(own.is_exact.then_some(at));
@@ -129,8 +150,18 @@ fn expect_rows<'a>(tests: impl Iterator<Item = &'a KeyTest>, lookup: &TableLooku
     sizes.min().unwrap_or(ExpectedRows::Unknown)
 }
 
+/// Returns true if a scan for each branch likely costs less than one for the `common` tests.
+fn is_worth_splitting(tests: &BranchedTests, common: &[KeyTest], lookup: &TableLookup) -> bool {
+    if tests.branches().count() <= FEW_BRANCHES {
+        return expect_of_branches(tests, lookup) < ExpectedRows::Unknown;
+    }
+    let is_narrow = |test: &KeyTest| test.values.is_list() && lookup.is_indexed(test.key);
+    tests.is_exact && tests.branches().flatten().all(is_narrow) && !common.iter().any(is_narrow)
+}
+
+/// Expects more rows of an OR than of a list, so that a join begins with a key.
 fn expect_of_branches(tests: &BranchedTests, lookup: &TableLookup) -> ExpectedRows {
-    tests.branches().map(|own| expect_rows(own, lookup)).fold(ExpectedRows::ListedKeys, Ord::max)
+    tests.branches().map(|own| expect_rows(own, lookup)).fold(ExpectedRows::RangeOfKeys, Ord::max)
 }
 
 /// Returns true if the tests list values for each column of a unique key.
@@ -146,12 +177,11 @@ fn lists_unique_key(tests: &[KeyTest], keys: &[Expr], table: &StoredTable) -> bo
 /// Returns the order and the counts of a limit, in terms of the rows to which these columns are added.
 pub(super) fn limit_below(limit: &Limit, added: &[(ColumnId, Scalar)]) -> Limit {
     let mut order = limit.order.clone();
-    if let Some(first) = order.first_mut()
-        && let Some((_, value)) =
-            added.iter().find(|(id, _)| first.expression.kind == ScalarKind::Column(*id))
-        && added.iter().all(|(_, own)| own.kind != ScalarKind::RowSerial)
-    {
-        first.expression = value.clone();
+    if added.iter().all(|(_, own)| own.kind != ScalarKind::RowSerial) {
+        for (id, value) in added.iter().rev() {
+            let keys = order.iter_mut().filter(|by| by.expression.kind == ScalarKind::Column(*id));
+            keys.for_each(|by| by.expression = value.clone());
+        }
     }
     Limit {
         input: Relation::OneRow,

@@ -157,10 +157,12 @@ fn branches_of<'a>(
 }
 
 /// Returns the order and the number of the only rows that an operator needs, as a sort with a limit or a single `max` does.
-fn needed_rows(node: &Plan) -> Option<(ExpressionSource<'_>, SortOptions, usize)> {
+fn needed_rows(node: &Plan) -> Option<(Vec<(ExpressionSource<'_>, SortOptions)>, usize)> {
     if let Some(sort) = node.downcast_ref::<SortExec>() {
-        let (first, rows) = (sort.expr().first(), sort.fetch()?);
-        return Some((expression_source(&first.expr, sort.input())?, first.options, rows));
+        let keys = sort.expr().iter();
+        let keys =
+            keys.map_while(|by| Some((expression_source(&by.expr, sort.input())?, by.options)));
+        return sort.fetch().map(|rows| (keys.collect(), rows));
     }
     let aggregate = node.downcast_ref::<AggregateExec>().filter(|own| {
         *own.mode() == AggregateMode::Partial && own.group_expr().is_true_no_grouping()
@@ -169,21 +171,25 @@ fn needed_rows(node: &Plan) -> Option<(ExpressionSource<'_>, SortOptions, usize)
     let (name @ ("min" | "max"), [value]) = (call.fun().name(), &call.expressions()[..]) else {
         return None;
     };
-    Some((expression_source(value, aggregate.input())?, SortOptions::new(name == "max", false), 1))
+    let options = SortOptions::new(name == "max", false);
+    Some((vec![(expression_source(value, aggregate.input())?, options)], 1))
 }
 
 /// Returns the order of these rows, if they come from an ordinary table.
 fn find_order(node: &Plan) -> Result<Option<(&ChunkScanExec, Arc<ExpressionOrder>)>> {
-    let Some((source, options, rows)) = needed_rows(node) else { return Ok(None) };
+    let (order, rows) = needed_rows(node).unwrap_or_default();
+    let Some((source, _)) = order.first() else { return Ok(None) };
     let spec = source.scan.spec();
-    let order = spec.order.clone().filter(|own| own.rows.is_some());
-    if !(ScanSpec { order, answer: None, ..spec.clone() }).gives_all() {
+    let keys = order.iter().map_while(|(own, options)| {
+        Some(expression_key(&own.value, spec).transpose()?.map(|key| (key, *options)))
+    });
+    let keys: Vec<_> = keys.collect::<Result<_>>()?;
+    if keys.is_empty() || !(ScanSpec { order: None, answer: None, ..spec.clone() }).gives_all() {
         return Ok(None);
     }
-    let Some(key) = expression_key(&source.value, spec)? else { return Ok(None) };
     let condition = |own| Ok((scan_expression(own, spec)?, Test::In(vec![Value::Bool(true)])));
     let conditions = source.conditions.iter().map(condition).collect::<Result<_>>()?;
-    Ok(Some((source.scan, Arc::new(ExpressionOrder { key, options, rows, conditions }))))
+    Ok(Some((source.scan, Arc::new(ExpressionOrder { keys, rows, conditions }))))
 }
 
 /// Like [`expression_key`]; `None` also if no index serves it.
