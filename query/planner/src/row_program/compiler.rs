@@ -372,7 +372,13 @@ impl<'a> ProgramCompiler<'a> {
         let mut choice = match input.relation {
             Relation::Table(scan) => match StoredTable::of_source(&scan.table.source) {
                 Some(table) => {
-                    let limit = limit.filter(|_| input.left_conditions.is_none());
+                    // A further attempt would give the first rows a second draw of their volatile columns.
+                    let reads_draws = |(id, _): &(ColumnId, Scalar)| {
+                        conditions.iter().any(|own| own.outer_columns().contains(id))
+                    };
+                    let limit = limit.filter(|_| {
+                        input.left_conditions.is_none() && !input.computed.iter().any(reads_draws)
+                    });
                     self.choose_lookup(scan, &table, conditions, earlier, limit)?
                 }
                 None => {

@@ -82,8 +82,8 @@ impl Reader {
         let column = self.spec.columns.iter().find(|own| own.name == order.column);
         let Some((column, wanted)) = column.zip(order.rows) else { return Ok(None) };
         let range = self.range_of(&Arc::new(ExpressionKey::of_column(column)))?;
-        for count in guess_counts(wanted) {
-            let Some(test) = scan.bound_first(&range, order.descending, count) else { break };
+        let mut guesses = BoundGuesses::new(wanted, order.descending);
+        while let Some(test) = guesses.next(scan, &range) {
             let spec = self.spec.with_test(&column.name, test.clone());
             let mut probe = self.filtered_scan(&spec, chunk, None)?.limit(wanted as u64);
             let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
@@ -140,8 +140,8 @@ impl Reader {
         scan: &mut Scan,
         chunk: &ScannedChunk,
     ) -> Result<bool> {
-        for count in guess_counts(order.rows) {
-            let Some(test) = scan.bound_first(range, descending, count) else { break };
+        let mut guesses = BoundGuesses::new(order.rows, descending);
+        while let Some(test) = guesses.next(scan, range) {
             let (mut shorter, mut found) = (range.clone(), 0);
             shorter.tests.push(test.clone());
             for rows in self.filtered_scan(read, chunk, Some(&shorter))? {
@@ -193,12 +193,30 @@ fn order_key(key: &Arc<ExpressionKey>) -> Result<IndexKey> {
     Ok(key.to_index_key().for_order_of(&key.value.data_type()?))
 }
 
-/// Returns growing numbers of rows, since some of the first ones may be deleted, or fail other conditions.
-fn guess_counts(wanted: usize) -> impl Iterator<Item = usize> {
-    let counts = std::iter::successors(Some(wanted.saturating_mul(2)), |count| {
-        count.checked_mul(GUESS_FACTOR)
-    });
-    counts.take_while(|count| (1..=GUESSED_ROWS_MAX).contains(count))
+/// Bounds for growing numbers of rows, since some of the first ones may be deleted, or fail other conditions.
+struct BoundGuesses {
+    count: usize,
+    descending: bool,
+    last: Option<Test>,
+}
+
+impl BoundGuesses {
+    const fn new(wanted: usize, descending: bool) -> Self {
+        Self { count: wanted.saturating_mul(2), descending, last: None }
+    }
+
+    /// Returns the next bound of a range. Ties give several numbers the same one, whose probe would read the same rows.
+    fn next(&mut self, scan: &mut Scan, range: &IndexLookup) -> Option<Test> {
+        while (1..=GUESSED_ROWS_MAX).contains(&self.count) {
+            let test = Some(scan.bound_first(range, self.descending, self.count)?);
+            self.count *= GUESS_FACTOR;
+            if test != self.last {
+                self.last.clone_from(&test);
+                return test;
+            }
+        }
+        None
+    }
 }
 
 fn count_passing(

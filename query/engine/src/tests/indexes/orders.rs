@@ -56,3 +56,13 @@ fn a_queue_passes_over_its_taken_rows_and_an_older_snapshot_still_finds_them() {
     assert!(rows < 400, "{rows}");
     assert_eq!(must(&cluster, &mut older, query), first);
 }
+
+#[test]
+fn a_limit_draws_the_volatile_column_of_each_row_once() {
+    let (cluster, mut sessions) = start();
+    let query = "SELECT id <= 9 FROM (SELECT id, random() AS r FROM q WHERE id <= 200) s WHERE r < 0.05 ORDER BY id LIMIT 1";
+    let answers = (0..600).map(|_| must(&cluster, &mut sessions[0], query));
+    // One draw gives 222 on average and two give 362, each with a deviation of 12.
+    let early = answers.filter(|own| own.contains("\nt\n")).count();
+    assert!((150..292).contains(&early), "{early}");
+}
