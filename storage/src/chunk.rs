@@ -279,6 +279,8 @@ pub(crate) struct Replicas {
     gone: BTreeMap<ChunkId, BTreeMap<PartKey, Csn>>,
     /// For each committed transaction, the chunks whose parts are still in the journal.
     journaled: BTreeMap<TxnId, BTreeSet<ChunkId>>,
+    /// True if the node had chunks at its start.
+    pub(crate) has_restarted: bool,
 }
 
 impl Replicas {

@@ -329,7 +329,7 @@ impl WantedPlaces {
 
     pub(super) fn request_of(&self, txn: TxnId) -> PlaceRequest<'_> {
         let Self { chunk, epoch, snapshot, strength, .. } = *self;
-        PlaceRequest { txn, chunk, epoch, snapshot, places: self.scoped(), strength }
+        PlaceRequest { txn, chunk, epoch: Some(epoch), snapshot, places: self.scoped(), strength }
     }
 
     /// Joins the places of one or more rows of a chunk.

@@ -21,7 +21,8 @@ const UNNUMBERED: TxnId = TxnId { access: AccessId(0), boot: Boot(0), seq: u64::
 pub(super) struct PlaceRequest<'a> {
     pub(super) txn: TxnId,
     pub(super) chunk: ChunkId,
-    pub(super) epoch: Epoch,
+    /// `None` if a witness has held the places since the snapshot, so that each later lock conflicts.
+    pub(super) epoch: Option<Epoch>,
     pub(super) snapshot: Csn,
     pub(super) places: ScopedPlaces<'a>,
     pub(super) strength: LockStrength,
@@ -46,7 +47,7 @@ impl Rows {
         self.reservation().map(|tombstone| PlaceRequest {
             txn: self.key.txn,
             chunk: self.key.chunk,
-            epoch: self.epoch,
+            epoch: Some(self.epoch),
             snapshot: tombstone.snapshot,
             places: tombstone.places(),
             strength: tombstone.strength(),
@@ -67,6 +68,7 @@ impl Replicas {
     ) -> Result<(), Error> {
         let Some(mut request) = rows.place_request() else { return Ok(()) };
         request.snapshot = request.snapshot.max(compared);
+        request.epoch.take_if(|_| compared > Csn(0));
         let PlaceRequest { chunk, snapshot, .. } = request;
         if let Some(csn) = self.possible_change(request) {
             let what = format!("commit {csn} changed the same rows after snapshot {snapshot}");
@@ -96,7 +98,7 @@ impl Replicas {
     /// A lock counts as a change if the epoch may have begun, or this node may have started, after the snapshot. The request may
     /// then renew a reservation that only other replicas knew or that a crash has taken, and both transactions would have held the place at the same time.
     pub(super) fn known_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
-        self.find_change(request, |commit| request.strength.conflicts_with(commit.strength))
+        self.find_change(request, |commit| commit.may_exclude(request.places, request.strength))
     }
 
     /// Like [`Self::known_change`], among the commits that `conflict`.
@@ -108,7 +110,7 @@ impl Replicas {
         let replica = self.chunks.get(&request.chunk)?;
         let ignores_locks = replica
             .epoch_start
-            .is_some_and(|(epoch, csn)| epoch == request.epoch && csn <= request.snapshot);
+            .is_some_and(|(epoch, csn)| Some(epoch) == request.epoch && csn <= request.snapshot);
         let is_change = |commit: &CommittedPlaces| match &commit.changed {
             ChangedPlaces::Listed(changed) if ignores_locks => {
                 !changed.is_empty()
@@ -121,7 +123,7 @@ impl Replicas {
                 .overlaps(ScopedPlaces { hashes: commit.all.as_deref(), scope: commit.scope }),
         };
         let mut later = replica.reserved.range(request.snapshot.next()..);
-        later.find(|(_, commit)| conflict(commit) && is_change(commit)).map(|(csn, _)| *csn)
+        later.find(|(_, commit)| is_change(commit) && conflict(commit)).map(|(csn, _)| *csn)
     }
 
     /// Returns the pending transactions with reservations in a chunk.

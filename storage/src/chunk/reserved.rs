@@ -4,7 +4,7 @@
 //! it touches the same places. Commits whose reservations are no longer kept are at or below [`Replica::known`].
 //! A copy of the chunk inherits them, so that a move refuses no transaction that its source would accept.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use hypertide_proto::{
     ids::{ChunkId, Csn},
@@ -19,6 +19,8 @@ use crate::{
 /// Maximum number of commits of a chunk whose reservations are kept, and of reserved places in all of them.
 const RESERVED_MAX: usize = 1 << 15;
 const RESERVED_PLACES_MAX: usize = 1 << 20;
+/// Maximum number of places of a commit for which the strength of each is kept.
+const WEAKER_PLACES_MAX: usize = 1024;
 
 /// The places that a commit reserved. `None` stands for all in the scope.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub(super) struct CommittedPlaces {
     pub(super) changed: ChangedPlaces,
     /// The greatest strength with which it held one of them.
     pub(super) strength: LockStrength,
+    /// The places of `all` that it held only with a lower strength, in ascending order.
+    weaker: Vec<(u64, LockStrength)>,
     /// False if every row that it deleted has a new version with the same keys.
     pub(super) removes_keys: bool,
 }
@@ -37,6 +41,40 @@ pub(super) struct CommittedPlaces {
 pub(super) enum ChangedPlaces {
     All,
     Listed(Vec<u64>),
+}
+
+impl CommittedPlaces {
+    /// Returns false if the commit held none of these places with a strength that excludes theirs.
+    pub(super) fn may_exclude(&self, wanted: ScopedPlaces<'_>, strength: LockStrength) -> bool {
+        let is_listed = !self.weaker.is_empty() && wanted.scope.rule == self.scope.rule;
+        let (Some(all), Some(wanted), true) = (&self.all, wanted.hashes, is_listed) else {
+            return strength.conflicts_with(self.strength);
+        };
+        wanted.iter().filter(|place| all.binary_search(place).is_ok()).any(|place| {
+            let at = self.weaker.binary_search_by_key(place, |(own, _)| *own);
+            let weaker = at.ok().and_then(|at| self.weaker.get(at));
+            strength.conflicts_with(weaker.map_or(self.strength, |(_, own)| *own))
+        })
+    }
+}
+
+/// Lists the places that tombstones hold only with less than their `greatest` strength.
+fn list_weaker<'a>(
+    tombstones: impl Iterator<Item = &'a Tombstone> + Clone,
+    greatest: LockStrength,
+) -> Vec<(u64, LockStrength)> {
+    let places = |one: &'a Tombstone| one.touched.iter().flatten().map(|at| (*at, one.strength()));
+    let lower = tombstones.clone().filter(|one| one.strength() < greatest);
+    let mut weaker: Vec<_> = lower.flat_map(places).collect();
+    if weaker.is_empty() {
+        return weaker;
+    }
+    weaker.extend(tombstones.filter(|one| one.strength() == greatest).flat_map(places));
+    weaker.sort_unstable_by_key(|(place, strength)| (*place, Reverse(*strength)));
+    weaker.dedup_by_key(|(place, _)| *place);
+    weaker.retain(|(_, strength)| *strength < greatest);
+    weaker.shrink_to_fit();
+    weaker
 }
 
 impl Replicas {
@@ -72,6 +110,12 @@ impl Replica {
         let (all, scope) = ScopedPlaces::merge(tombstones.clone().map(Tombstone::places));
         let removes_keys =
             tombstones.clone().any(|one| one.role == TombstoneRole::Change && one.takes_rows());
+        let weaker = match &all {
+            Some(all) if all.len() <= WEAKER_PLACES_MAX => {
+                list_weaker(tombstones.clone(), strength)
+            }
+            Some(_) | None => Vec::new(),
+        };
         let mut changed = ChangedPlaces::All;
         if !tombstones.clone().all(|one| one.role.is_change()) {
             let changes = tombstones.filter(|one| one.role.is_change());
@@ -81,7 +125,10 @@ impl Replica {
                 changed = ChangedPlaces::Listed(hashes);
             }
         }
-        self.keep_reserved(csn, CommittedPlaces { all, scope, changed, strength, removes_keys });
+        self.keep_reserved(
+            csn,
+            CommittedPlaces { all, scope, changed, strength, weaker, removes_keys },
+        );
     }
 
     /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
@@ -101,6 +148,7 @@ impl Replica {
                     scope: scopes.get(&csn).copied().unwrap_or(PlaceScope::UNBOUNDED),
                     changed: ChangedPlaces::All,
                     strength: LockStrength::Update,
+                    weaker: Vec::new(),
                     removes_keys: true,
                 },
             );
@@ -120,6 +168,7 @@ impl Replica {
             }
             self.reserved_places -= places(commit);
             commit.all = None;
+            commit.weaker = Vec::new();
             commit.changed = ChangedPlaces::All;
             self.widened = *older;
         }
@@ -146,5 +195,5 @@ fn places(reserved: &CommittedPlaces) -> usize {
         ChangedPlaces::All => 0,
         ChangedPlaces::Listed(changed) => changed.len(),
     };
-    reserved.all.as_ref().map_or(0, Vec::len) + changed
+    reserved.all.as_ref().map_or(0, Vec::len) + changed + reserved.weaker.len()
 }

@@ -17,6 +17,7 @@ impl Replicas {
     /// Notes that all parts and commits so far come from the journal, which may lack reservations with a deferred sync. These
     /// return with their old snapshots, so committed locks count against them as in a new epoch.
     pub(crate) fn note_restart(&mut self) {
+        self.has_restarted = !self.chunks().is_empty();
         self.doubt_reservations(None);
         self.pending.values_mut().for_each(|pending| pending.is_recovered = true);
         for chunk in self.chunks() {

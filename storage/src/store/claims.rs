@@ -15,6 +15,8 @@ use crate::{ClaimAnswer, ClaimOwner, Error, WantedPlaces, batch::Encoded, tables
 const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Size of decoded reservations at which a listing of them ends.
 const LISTED_BYTES_MAX: usize = 4 << 20;
+/// Time after a restart in which the holders of lost reservations may not have sent them again: the default limit of an idle transaction.
+const RESTART_DOUBT_TIME: Duration = Duration::from_secs(60);
 
 impl ChunkStore {
     /// Queues a statement for places, and waits up to `wait` for them. Another call keeps its position in the queue.
@@ -67,6 +69,19 @@ impl ChunkStore {
     /// Returns the pending transactions with reservations in a chunk.
     pub(crate) fn chunk_holders(&self, chunk: ChunkId) -> Vec<TxnId> {
         self.inner.replicas().chunk_holders(chunk)
+    }
+
+    /// Returns a commit up to which none conflicts with a pending reservation; `None` if a restart may have taken that of another
+    /// holder, which only the other replicas would know.
+    pub fn vouch_for(&self, txn: TxnId, chunk: ChunkId, number: u32) -> Option<Csn> {
+        let replicas = self.inner.replicas();
+        if replicas.has_restarted && self.inner.opened.elapsed() < RESTART_DOUBT_TIME {
+            return None;
+        }
+        let part = PartKey { txn, chunk, number };
+        let witnessed = replicas.witness_reservations(part);
+        let (rows, compared) = witnessed.first().filter(|(rows, _)| rows.key == part)?;
+        Some(rows.tombstone.as_ref()?.snapshot.max(*compared))
     }
 
     /// Returns the next reservations of a transaction in a chunk as they arrived, each with a commit up to which none conflicts

@@ -214,6 +214,23 @@ async fn a_committed_lock_is_a_change_only_for_a_snapshot_of_an_earlier_epoch() 
 }
 
 #[tokio::test]
+async fn a_committed_lock_counts_with_its_own_strength() {
+    let store = open(&Machine::default());
+    let renewed = |part| Part { epoch: Epoch(2), ..part };
+    store.prepare(txn(1), vec![part(1, 0, &rows_of(0, 2))]).await.unwrap();
+    let parts = [lock(0, LockStrength::KeyShare), lock(1, LockStrength::Share), change(2, 8)];
+    store.prepare(txn(2), parts.map(renewed).into()).await.unwrap();
+    store.decide(&[commit(1, 10, &[(1, 0)]), commit(2, 20, &[(1, 10)])]).unwrap();
+    let mut found = String::new();
+    for (wanted, seq) in LockStrength::ALL.into_iter().zip(3..) {
+        let answer = store.prepare(txn(seq), vec![renewed(lock(0, wanted))]).await;
+        found.push(if answer.is_ok() { '.' } else { 'x' });
+        store.decide(&[abort(seq)]).unwrap();
+    }
+    assert_eq!(found, "..xx");
+}
+
+#[tokio::test]
 async fn a_commit_an_abort_and_an_undo_each_pass_the_place_to_the_waiter() {
     let owner = ClaimOwner { txn: txn(2), statement: 1 };
     let wanted = WantedPlaces {

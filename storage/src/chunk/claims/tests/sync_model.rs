@@ -1,7 +1,8 @@
 //! A model of coordinators that defer their syncs, around the real [`UnsyncedDisks`] and the real replicas of one chunk.
 //!
-//! Each write goes to all replicas at once. Requests and replies overtake each other, and a power cut takes the unsynced end of
-//! a journal. The properties:
+//! A write goes to all replicas at once, or only to the first, which makes its part and may find other rows than the coordinator.
+//! Requests and replies overtake each other, a power cut takes the unsynced end of a journal, and the first replica may leave.
+//! The properties:
 //!
 //! - *exclusion*: nobody commits over a change that its snapshot lacks, or over a lock that ended while it held the row itself;
 //! - *same parts*: each replica commits exactly the parts that are not void, also if its power fails just before the decision.
@@ -25,6 +26,7 @@ const NODES: usize = 2;
 const SESSIONS: usize = 2;
 const SEEDS: u64 = 200;
 const STEPS: u64 = 800;
+const LOCK: TombstoneRole = TombstoneRole::Lock(LockStrength::Update);
 
 /// A rule that the model leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,8 @@ enum SyncRule {
     SyncCoversOnlyEarlierAcks,
     ResentPartKeepsItsSnapshot,
     LocksCountAfterRestart,
+    FoundPartIsCompared,
+    TrailingPartHasWitness,
 }
 
 enum JournalEntry {
@@ -58,8 +62,10 @@ struct ModelCoordinator {
     /// The parts that are not void, with the snapshots at which their rows were read.
     parts: BTreeMap<u32, Tombstone>,
     acks: [BTreeSet<u32>; NODES],
-    /// For each part, the last commit at the time when all replicas had first acknowledged it.
+    /// For each part, the last commit at the time when its statement could end.
     won_after: BTreeMap<u32, Csn>,
+    /// For each trailing part, the commit up to which the first replica has compared it.
+    witnessed: BTreeMap<u32, Csn>,
     unsynced: UnsyncedDisks,
     /// The nodes that may have lost parts.
     restarted: BTreeSet<usize>,
@@ -68,8 +74,12 @@ struct ModelCoordinator {
 struct ModelCall {
     session: usize,
     node: usize,
-    parts: Vec<Arc<Rows>>,
+    /// Each with the finding of its witness.
+    parts: Vec<(Arc<Rows>, Csn)>,
     sync: SyncRequest,
+    epoch: Epoch,
+    /// Set if the node makes the last part: its finding, once it has accepted that part.
+    found: Option<Csn>,
     /// The boot of the node, once it has accepted the parts.
     reply: Option<u64>,
 }
@@ -79,6 +89,8 @@ struct SyncWorld {
     random: StdRng,
     now: Instant,
     nodes: [ModelNode; NODES],
+    /// The first node that has not left. It is also the epoch.
+    first: usize,
     sessions: [ModelCoordinator; SESSIONS],
     calls: Vec<ModelCall>,
     /// The reservations of each commit. Its position, from 1, is its CSN.
@@ -119,13 +131,18 @@ impl ModelNode {
         }
     }
 
-    fn accept(&mut self, call: &ModelCall, now: Instant) -> bool {
-        for part in &call.parts {
+    fn accept(&mut self, call: &mut ModelCall, now: Instant) -> bool {
+        for (part, compared) in &call.parts {
             let is_new = !self.replicas.is_pending(part.key);
-            if deliver_part(&mut self.replicas, Arc::clone(part), Csn(0), now).is_err() {
+            if deliver_part(&mut self.replicas, Arc::clone(part), *compared, now).is_err() {
                 return false;
             }
             self.journal.extend(is_new.then(|| JournalEntry::Part(Arc::clone(part))));
+        }
+        if let Some((found, (last, _))) = call.found.as_mut().zip(call.parts.last()) {
+            let findings = self.replicas.witness_reservations(last.key);
+            let own = findings.iter().find(|(part, _)| part.key == last.key);
+            *found = own.map_or(Csn(0), |(_, compared)| *compared);
         }
         if call.sync != SyncRequest::Deferred {
             self.synced = self.journal.len();
@@ -165,6 +182,7 @@ impl SyncWorld {
             random: StdRng::seed_from_u64(seed),
             now,
             nodes,
+            first: 0,
             sessions: std::array::from_fn(|at| ModelCoordinator {
                 seq: at as u64,
                 ..Default::default()
@@ -182,35 +200,64 @@ impl SyncWorld {
         Csn(self.log.len() as u64)
     }
 
+    fn epoch(&self) -> Epoch {
+        Epoch(self.first.try_into().unwrap())
+    }
+
     /// Sends each replica the parts that it lacks.
     fn send(&mut self, at: usize, sync: SyncRequest) {
-        let (session, last) = (&self.sessions[at], self.last_csn());
-        for node in 0..NODES {
-            let is_moved = !self.keeps(SyncRule::ResentPartKeepsItsSnapshot)
-                && session.restarted.contains(&node);
-            let lacking =
-                session.parts.iter().filter(|(number, _)| !session.acks[node].contains(number));
-            let parts = lacking.map(|(number, part)| {
-                let key = PartKey { txn: session.txn(), chunk: CHUNK, number: *number };
-                let mut rows = Arc::into_inner(build_part(key, Epoch(0), part.clone())).unwrap();
-                rows.tombstone.iter_mut().filter(|_| is_moved).for_each(|own| own.snapshot = last);
-                Arc::new(rows)
-            });
-            self.calls.push(ModelCall {
-                session: at,
-                node,
-                parts: parts.collect(),
-                sync,
-                reply: None,
-            });
+        for node in self.first..NODES {
+            self.calls.push(self.call_for(at, node, sync));
         }
+    }
+
+    fn call_for(&self, at: usize, node: usize, sync: SyncRequest) -> ModelCall {
+        let (session, last) = (&self.sessions[at], self.last_csn());
+        let is_moved =
+            !self.keeps(SyncRule::ResentPartKeepsItsSnapshot) && session.restarted.contains(&node);
+        let lacking =
+            session.parts.iter().filter(|(number, _)| !session.acks[node].contains(number));
+        let parts = lacking.map(|(number, part)| {
+            let key = PartKey { txn: session.txn(), chunk: CHUNK, number: *number };
+            let mut rows = Arc::into_inner(build_part(key, self.epoch(), part.clone())).unwrap();
+            rows.tombstone.iter_mut().filter(|_| is_moved).for_each(|own| own.snapshot = last);
+            (Arc::new(rows), session.witnessed.get(number).copied().unwrap_or(Csn(0)))
+        });
+        let parts = parts.collect();
+        ModelCall { session: at, node, parts, sync, epoch: self.epoch(), found: None, reply: None }
+    }
+
+    /// Adds a reservation of a place. If it `trails`, only the first replica gets it.
+    fn reserve(&mut self, at: usize, place: u64, role: TombstoneRole, trails: bool) {
+        let reserving = Tombstone::reserving(self.last_csn(), Some(vec![place]));
+        self.sessions[at].push(Tombstone { role, ..reserving });
+        if trails {
+            let call = self.call_for(at, self.first, SyncRequest::Deferred);
+            self.calls.push(ModelCall { found: Some(Csn(0)), ..call });
+        } else {
+            self.send(at, SyncRequest::Deferred);
+        }
+    }
+
+    /// Lets the first replica find another row than the coordinator, for the reservation that was just sent to it.
+    fn find_other_row(&mut self) {
+        let (part, _) = self.calls.last_mut().unwrap().parts.last_mut().unwrap();
+        let mut other = part.tombstone.clone().unwrap();
+        other.touched.iter_mut().flatten().for_each(|place| *place ^= 1);
+        *part = build_part(part.key, part.epoch, other);
+    }
+
+    /// Begins an epoch without the first replica, in which the other one has to acknowledge all parts again.
+    fn remove_first(&mut self) {
+        self.first = 1;
+        self.sessions.iter_mut().for_each(|own| own.acks = Default::default());
     }
 
     /// Lets a node take a request, or its coordinator the reply.
     fn advance_call(&mut self) {
         let mut call = self.calls.swap_remove(self.random.random_range(0..self.calls.len()));
         let Some(boot) = call.reply else {
-            if self.nodes[call.node].accept(&call, self.now) {
+            if self.nodes[call.node].accept(&mut call, self.now) {
                 call.reply = Some(self.nodes[call.node].boot);
                 self.calls.push(call);
             } else if self.random.random() {
@@ -220,21 +267,38 @@ impl SyncWorld {
             }
             return;
         };
+        if call.epoch != self.epoch() {
+            return;
+        }
         if !self.keeps(SyncRule::SyncCoversOnlyEarlierAcks) && call.sync != SyncRequest::Deferred {
             call.sync = self.sessions[call.session].unsynced.sync_all();
         }
         let voids_acks = self.keeps(SyncRule::RestartVoidsAcks);
+        let compares = self.keeps(SyncRule::FoundPartIsCompared);
+        let has_witness = self.keeps(SyncRule::TrailingPartHasWitness);
         let last = self.last_csn();
         let session = &mut self.sessions[call.session];
+        let differs = |(part, _): &(Arc<Rows>, Csn)| {
+            let own = session.parts.get(&part.key.number);
+            own.is_some_and(|own| own.encode().unwrap().hash != part.hash)
+        };
+        if compares && call.parts.iter().any(differs) {
+            return session.undo_last();
+        }
         if session.unsynced.note_reply(rid_of(call.node), call.sync, boot) && voids_acks {
             session.acks[call.node].clear();
             session.restarted.insert(call.node);
         }
-        session.acks[call.node].extend(call.parts.iter().map(|part| part.key.number));
-        for number in session.acks[0]
-            .iter()
-            .filter(|number| session.acks.iter().all(|acks| acks.contains(number)))
+        session.acks[call.node].extend(call.parts.iter().map(|(part, _)| part.key.number));
+        // Before the first commit there is no finding, and the statement waits for all replicas.
+        if let Some((compared, (part, _))) =
+            call.found.filter(|csn| *csn > Csn(0)).zip(call.parts.last())
         {
+            session.won_after.entry(part.key.number).or_insert(last);
+            session.witnessed.extend(has_witness.then_some((part.key.number, compared)));
+        }
+        let needed = &session.acks[self.first..];
+        for number in needed[0].iter().filter(|own| needed.iter().all(|acks| acks.contains(own))) {
             session.won_after.entry(*number).or_insert(last);
         }
     }
@@ -249,7 +313,7 @@ impl SyncWorld {
         };
         let held: Vec<Tombstone> =
             session.parts.values().filter(|part| is_reservation(part)).cloned().collect();
-        if held.is_empty() || !(0..NODES).all(is_covered) {
+        if held.is_empty() || !(self.first..NODES).all(is_covered) {
             return Ok(());
         }
         let conflicts = |(number, own): (&u32, &Tombstone)| {
@@ -277,12 +341,12 @@ impl SyncWorld {
                 node.replicas.chunks.get(&CHUNK).and_then(|replica| replica.commits.get(&csn));
             commit.is_some_and(|commit| commit.hash == hash)
         };
-        self.nodes.iter().all(is_same).then_some(()).ok_or("same parts")
+        self.nodes[self.first..].iter().all(is_same).then_some(()).ok_or("same parts")
     }
 
     fn end(&mut self, at: usize, fate: &Fate) {
         let txn = self.sessions[at].txn();
-        for node in &mut self.nodes {
+        for node in &mut self.nodes[self.first..] {
             deliver_fate(&mut node.replicas, txn, fate.clone(), self.now);
             node.journal.push(JournalEntry::Decision(txn, fate.clone()));
         }
@@ -295,16 +359,13 @@ impl SyncWorld {
         let at = self.random.random_range(0..SESSIONS);
         match self.random.random_range(0..100) {
             0..5 if self.sessions[at].parts.len() < 4 => {
-                let places = Some(vec![self.random.random_range(0..2)]);
-                let role = if self.random.random() {
-                    TombstoneRole::Change
-                } else {
-                    TombstoneRole::Lock(LockStrength::Update)
-                };
-                let reservation =
-                    Tombstone { role, ..Tombstone::reserving(self.last_csn(), places) };
-                self.sessions[at].push(reservation);
-                self.send(at, SyncRequest::Deferred);
+                let place = self.random.random_range(0..2);
+                let role = if self.random.random() { TombstoneRole::Change } else { LOCK };
+                let trails = self.random.random();
+                self.reserve(at, place, role, trails);
+                if trails && self.random.random_ratio(1, 4) {
+                    self.find_other_row();
+                }
             }
             0..11 => self.send(at, self.sessions[at].unsynced.sync_all()),
             11..25 => self.try_commit(at)?,
@@ -315,10 +376,24 @@ impl SyncWorld {
                 node.restart(self.random.random_range(node.synced..=node.journal.len()), self.now);
             }
             28..30 => self.nodes.iter_mut().for_each(|node| node.restart(node.synced, self.now)),
+            30 if self.first == 0 && self.random.random_ratio(1, 8) => self.remove_first(),
             _ if self.calls.is_empty() => {}
             _ => self.advance_call(),
         }
         Ok(())
+    }
+
+    fn advance_all_calls(&mut self) {
+        while !self.calls.is_empty() {
+            self.advance_call();
+        }
+    }
+
+    fn sync_and_commit(&mut self, at: usize) -> Result<(), &'static str> {
+        self.advance_all_calls();
+        self.send(at, self.sessions[at].unsynced.sync_all());
+        self.advance_all_calls();
+        self.try_commit(at)
     }
 
     /// Runs a history, and returns its number of commits, or the property that it violates.
@@ -347,8 +422,33 @@ fn each_rule_of_syncs_is_needed() {
         (SyncRule::SyncCoversOnlyEarlierAcks, "same parts"),
         (SyncRule::ResentPartKeepsItsSnapshot, "exclusion"),
         (SyncRule::LocksCountAfterRestart, "exclusion"),
+        (SyncRule::FoundPartIsCompared, "same parts"),
     ] {
         let is_violated = |seed| SyncWorld::new(Some(rule), seed).run() == Err(property);
         assert!((0..20 * SEEDS).any(is_violated), "{rule:?}");
     }
+}
+
+/// The first replica loses a lock, lets another holder commit, and leaves. Only then does the first lock reach the other replica.
+#[test]
+fn a_trailing_part_needs_the_finding_of_its_witness() {
+    let run = |omitted, seed| {
+        let mut world = SyncWorld::new(omitted, seed);
+        world.reserve(1, 1, TombstoneRole::Change, false);
+        world.sync_and_commit(1)?;
+        world.reserve(0, 0, LOCK, true);
+        world.advance_all_calls();
+        let synced = world.nodes[0].synced;
+        world.nodes[0].restart(synced, world.now);
+        world.reserve(1, 0, LOCK, false);
+        world.sync_and_commit(1)?;
+        world.calls.push(world.call_for(0, 1, SyncRequest::Deferred));
+        world.remove_first();
+        world.sync_and_commit(0).map(|()| world.last_csn())
+    };
+    let mut seeds = 0..20;
+    assert!(seeds.clone().all(|seed| run(None, seed) == Ok(Csn(2))));
+    assert!(
+        seeds.any(|seed| run(Some(SyncRule::TrailingPartHasWitness), seed) == Err("exclusion"))
+    );
 }
