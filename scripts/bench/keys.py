@@ -93,6 +93,7 @@ LOADS = [
     KeyLoad("DELETE by key with a cascade", "DELETE FROM items WHERE id = :k"),
     KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
     KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET total = total + 1 WHERE id = :k AND total >= 0;\nCOMMIT"),
+    KeyLoad("a block with an UPDATE by `lower(email)`", "BEGIN;\nUPDATE customers SET name = 'new' WHERE lower(email) = 'user:k@example.com';\nCOMMIT"),
     KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
     KeyLoad("two rows by an OR of two indexes", "SELECT * FROM customers WHERE id = :k / 2 OR lower(email) = 'user:k@example.com'"),
     KeyLoad("the 10 rows after a pair of values", "SELECT * FROM orders WHERE (customer, id) > (:k / 20, :k) ORDER BY customer, id LIMIT 10"),

@@ -40,6 +40,7 @@ mod stream_source;
 mod table_uses;
 pub mod template;
 mod time_merge;
+pub mod value_hashes;
 mod yield_exec;
 
 pub use allowed_operators::check_operators;
@@ -52,7 +53,7 @@ pub use failover::{
     AttemptTerms, FirstChunks, LatencyTracker, PlanAttempt, Queueing, Suspects,
     fresh_snapshot_may_do, rpc_error,
 };
-pub use own_rows::OwnRows;
+pub use own_rows::{OwnRows, PartsInTransit};
 pub use own_task::in_own_task;
 pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{LocalRules, RemoteFragmentExec, Spread};

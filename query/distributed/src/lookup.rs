@@ -8,6 +8,7 @@
 //! A lookup reads a snapshot as a scan does. After any error its caller can run a plan instead, which waits, changes replicas
 //! and reports errors.
 
+pub mod keyed_rows;
 pub mod reservation;
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
@@ -36,11 +37,11 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::reservation::CarriedReservation;
+use self::reservation::{CarriedReply, CarriedReservation};
 use crate::{
     ChunkScanExec, FragmentCodec, ScanSpec, ScannedChunk, StatementContext,
     failover::hedge::{Slow, silent, slow},
-    request::{count_reads, out_of_time, request},
+    request::{await_own_parts, count_reads, out_of_time, request},
     route::{Fragment, ScanChunk, route},
     template::EncodedFragment,
 };
@@ -178,6 +179,8 @@ async fn ask_replicas(
     reservation: Option<Box<CarriedReservation>>,
 ) -> Result<ExecuteReply, RpcError> {
     let began = Instant::now();
+    // A reservation needs its node, however late that answers.
+    let reserves = reservation.is_some();
     let mut first = pin!(ask(statement, fragment, encoded, reservation));
     let slow = tokio::select! {
         biased;
@@ -185,7 +188,8 @@ async fn ask_replicas(
             statement.latencies.answered(began.elapsed());
             return reply;
         }
-        slow = slow(statement, fragment.node), if statement.hedged => slow,
+        slow = slow(statement, fragment.node), if statement.hedged && !reserves => slow,
+        slow = silent(statement, fragment.node), if statement.hedged && reserves => slow,
     };
     if slow == Slow::Silent {
         statement.suspects.add(fragment.node);
@@ -213,13 +217,16 @@ async fn ask(
     })?;
     let mut request = request(statement, fragment, encoded.clone())?;
     let writer = reservation.filter(|own| own.node == fragment.node).map(|own| {
-        (request.prepare, request.condition) = (Some(own.prepare), Some(own.condition));
+        request.prepare = Some(own.prepare);
+        request.condition = own.condition;
+        request.selection = own.selection;
         own.reply
     });
-    let reply = LOOK_UP.call(&statement.channels, &node.rpc, request).await?;
-    if let Some((writer, prepared)) = writer.zip(reply.prepared) {
+    await_own_parts(statement, fragment).await;
+    let mut reply = LOOK_UP.call(&statement.channels, &node.rpc, request).await?;
+    if let Some(writer) = writer {
         // The writer may have given up.
-        writer.send(prepared).ok();
+        writer.send(CarriedReply { prepared: reply.prepared, found: reply.found.take() }).ok();
     }
     Ok(reply)
 }

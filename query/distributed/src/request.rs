@@ -139,7 +139,11 @@ async fn open(
 ) -> Result<Streaming<ExecuteReply>, RpcError> {
     let mut client = statement.channels.fragments(address)?;
     let mut ask = async || {
-        let asked = client.execute(request(statement, fragment, plan.clone())?);
+        let request = request(statement, fragment, plan.clone())?;
+        let asked = async {
+            await_own_parts(statement, fragment).await;
+            client.execute(request).await
+        };
         let answer = tokio::time::timeout_at(deadline, asked).await.map_err(|_| out_of_time())?;
         Ok(answer?.into_inner())
     };
@@ -147,6 +151,16 @@ async fn open(
     match ask().await {
         Err(_) if direct && statement.channels.goes_around(address) => ask().await,
         answer => answer,
+    }
+}
+
+/// Waits for the parts of the statement's transaction that are still on their way to the node of a fragment.
+pub(super) async fn await_own_parts(statement: &StatementContext, fragment: &Fragment) {
+    let Some(own) = &statement.snapshot.own else { return };
+    for chunk in &fragment.chunks {
+        if let Some(parts) = own.in_transit(chunk.id, fragment.node) {
+            Box::pin(parts.hurry()).await;
+        }
     }
 }
 
@@ -180,8 +194,7 @@ pub(super) fn request(
         reports_plan: statement.recorder.is_some(),
         uses_bloom_filters: statement.shortcuts.bloom_filters,
         uses_filter_cache: statement.shortcuts.filter_cache,
-        prepare: None,
-        condition: None,
+        ..ExecuteRequest::default()
     })
 }
 

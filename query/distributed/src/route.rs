@@ -60,6 +60,11 @@ impl ScanChunk {
         self.replicas.contains(&node).then(|| Fragment { node, chunks: vec![self.clone()] })
     }
 
+    /// Returns the nodes that hold an in-sync replica.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas.iter().copied()
+    }
+
     /// Chooses the replica for the session with this pid. Consecutive sessions take turns.
     pub fn read_by_session(&self, pid: i32, except: &BTreeSet<NodeId>) -> Option<Fragment> {
         let nodes = common_replicas(&[self], except);

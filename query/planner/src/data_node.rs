@@ -8,6 +8,7 @@
 mod lookup;
 mod preparation;
 mod replies;
+mod reservation;
 
 use std::{
     collections::BTreeMap,
@@ -55,6 +56,7 @@ use tonic::{Request, Response, Status};
 use self::{
     preparation::FragmentPreparer,
     replies::{ReplySender, ReplyStream},
+    reservation::DueReservation,
 };
 use crate::context::{fragment_context, runtime_env};
 
@@ -172,8 +174,13 @@ impl FragmentRunner {
         ))
     }
 
-    /// Returns the rows of a lookup, and true if they meet the condition of its reservation.
-    async fn look_up(&self, request: &ExecuteRequest) -> Result<(ExecuteReply, bool), RpcError> {
+    /// Returns the rows of a lookup, and the reservation that they call for.
+    async fn look_up(
+        &self,
+        mut request: ExecuteRequest,
+    ) -> Result<(ExecuteReply, Option<DueReservation>), RpcError> {
+        let prepare = request.prepare.take();
+        let request = &request;
         let binding = self.binding_for(request);
         let lookup = self.preparer.lookup(&request.plan)?;
         let LookupRows { wanted, chunks } = LookupRows::decode(&request.scan_rows)?;
@@ -182,18 +189,16 @@ impl FragmentRunner {
         let started = Instant::now();
         let rows = lookup.find(&wanted, &chunks, &binding, &self.context).await;
         let Some(rows) = rows.map_err(|error| rpc_error(&error))? else {
-            return Ok((ExecuteReply::default(), false));
+            return Ok((ExecuteReply::default(), None));
         };
         let metrics = self.measure(&binding, chunks.len() as u64, rows.num_rows() as u64, started);
-        let is_wanted = request.condition.as_ref().is_some_and(|condition| {
-            let filter = self.preparer.filter(&condition.filter);
-            // The access node tests the row, too, and reports the errors of the condition.
-            filter
-                .and_then(|own| own.accepts(condition, &rows).map_err(|error| rpc_error(&error)))
+        let due = prepare.and_then(|prepare| {
+            // The access node tests the rows, too, and reports the errors of the condition.
+            self.reservation_for(request, prepare, &rows)
                 .inspect_err(|error| tracing::debug!(%error, "a lookup reserves nothing"))
-                .unwrap_or(false)
+                .ok()?
         });
-        Ok((ExecuteReply { metrics: Some(metrics), ..encode_reply(&rows)? }, is_wanted))
+        Ok((ExecuteReply { metrics: Some(metrics), ..encode_reply(&rows)? }, due))
     }
 
     fn binding_for(&self, request: &ExecuteRequest) -> Binding {
@@ -367,20 +372,20 @@ impl Fragments for FragmentService {
         &self,
         request: Request<ExecuteRequest>,
     ) -> Result<Response<ExecuteReply>, Status> {
-        let (mut request, runner) = (request.into_inner(), Arc::clone(&self.runner));
+        let (request, runner) = (request.into_inner(), Arc::clone(&self.runner));
         runner.check(&request)?;
-        let prepare = request.prepare.take();
         let limit = Duration::from_millis(request.deadline_ms.into());
         let lookup = async move {
-            let reply = tokio::time::timeout(limit, runner.look_up(&request)).await;
+            let reply = tokio::time::timeout(limit, runner.look_up(request)).await;
             reply.unwrap_or_else(|_| Err(out_of_time()))
         };
         let reply = self.pool.run(lookup).await;
         let reply = reply.map_err(|error| RpcError::new(Code::Unavailable, error))?;
-        let (mut reply, is_wanted) = reply.inspect_err(|_| metrics::fragment_failed())?;
-        if let Some(prepare) = prepare.filter(|_| is_wanted) {
-            // The writer sends refused parts again, and then learns the reason.
-            reply.prepared = Box::pin(self.runner.node.prepare(prepare)).await.ok();
+        let (mut reply, due) = reply.inspect_err(|_| metrics::fragment_failed())?;
+        if let Some(due) = due {
+            let (prepared, found) = Box::pin(due.make(&self.runner.node)).await;
+            reply.prepared = prepared;
+            reply.found = Some(found);
         }
         Ok(Response::new(reply))
     }

@@ -4,8 +4,8 @@
 use std::{iter::zip, sync::Arc};
 
 use arrow::{
-    array::{RecordBatch, new_null_array},
-    compute::cast,
+    array::{BooleanArray, RecordBatch, UInt32Array, new_null_array},
+    compute::{cast, filter_record_batch, take},
     datatypes::SchemaRef,
 };
 use bytes::Bytes;
@@ -39,9 +39,9 @@ use crate::{
 #[derive(Debug)]
 pub struct CompiledCondition {
     filter: Bytes,
+    decoded: DecodedFilter,
     inputs: Vec<ExpressionInput>,
-    /// A field for each input, and the name of its column if it has one.
-    schema: SchemaRef,
+    /// For each input, the name of its column if it has one.
     columns: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl CompiledCondition {
         ctx: &QueryContext,
     ) -> Option<Self> {
         let all = Scalar { kind: ScalarKind::And(conditions.to_vec()), pg_type: PgType::BOOL };
-        if all.any(&mut is_volatile_call) {
+        if conditions.is_empty() || all.any(&mut is_volatile_call) {
             return None;
         }
         let OpenExpression { expr, schema, inputs, .. } =
@@ -70,16 +70,39 @@ impl CompiledCondition {
             ExpressionInput::Parameter(_) | ExpressionInput::Clock(_) => Some(String::new()),
         };
         Some(Self {
+            decoded: DecodedFilter::of(&condition, Arc::clone(schema.inner())).ok()?,
             filter: encode_filter(condition, Arc::clone(schema.inner())).ok()?,
             columns: inputs.iter().map(name).collect::<Option<_>>()?,
-            schema: Arc::clone(schema.inner()),
             inputs,
         })
     }
 
     /// Returns the condition with the values of one execution.
     pub fn with_values(&self, execution: &ExecutionValues<'_>) -> Result<RowCondition, Error> {
-        let values = zip(&self.inputs, self.schema.fields()).map(|(input, field)| {
+        Ok(encode_condition(
+            self.filter.clone(),
+            self.columns.clone(),
+            &self.inputs_of(execution)?,
+        )?)
+    }
+
+    /// Returns the names of the columns that it reads.
+    pub fn columns(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// Returns true if one of these rows passes.
+    pub fn passes_any(
+        &self,
+        rows: &RecordBatch,
+        execution: &ExecutionValues<'_>,
+    ) -> Result<bool, Error> {
+        Ok(self.decoded.test_rows(self.inputs_of(execution)?, &self.columns, rows)?.true_count()
+            > 0)
+    }
+
+    fn inputs_of(&self, execution: &ExecutionValues<'_>) -> Result<RecordBatch, Error> {
+        let values = zip(&self.inputs, self.decoded.inputs.fields()).map(|(input, field)| {
             let own = field.data_type();
             Ok(match *input {
                 ExpressionInput::Column(_) => new_null_array(own, 1),
@@ -88,12 +111,12 @@ impl CompiledCondition {
             })
         });
         let values = values.collect::<Result<_, Error>>()?;
-        let row = RecordBatch::try_new(Arc::clone(&self.schema), values)?;
-        Ok(encode_condition(self.filter.clone(), self.columns.clone(), &row)?)
+        Ok(RecordBatch::try_new(Arc::clone(&self.decoded.inputs), values)?)
     }
 }
 
-/// The filter of a received condition.
+/// The filter of a condition, ready to run.
+#[derive(Debug)]
 pub(crate) struct DecodedFilter {
     condition: PhysicalExprRef,
     inputs: SchemaRef,
@@ -103,23 +126,40 @@ impl DecodedFilter {
     pub(crate) fn new(plan: &Arc<dyn ExecutionPlan>) -> Result<Self> {
         let filter = plan.downcast_ref::<FilterExec>();
         let filter = filter.ok_or_else(|| plan_datafusion_err!("a condition must be a filter"))?;
-        let inputs = filter.input().schema();
-        Ok(Self { condition: prepare_expression(filter.predicate(), &inputs)?.data, inputs })
+        Self::of(filter.predicate(), filter.input().schema())
     }
 
-    /// Returns true if there is exactly one row, and it passes.
-    pub(crate) fn accepts(&self, condition: &RowCondition, row: &RecordBatch) -> Result<bool> {
-        if row.num_rows() != 1 {
-            return Ok(false);
-        }
+    fn of(condition: &PhysicalExprRef, inputs: SchemaRef) -> Result<Self> {
+        Ok(Self { condition: prepare_expression(condition, &inputs)?.data, inputs })
+    }
+
+    /// Returns the rows that pass.
+    pub(crate) fn filter_rows(
+        &self,
+        condition: &RowCondition,
+        rows: &RecordBatch,
+    ) -> Result<RecordBatch> {
         let RowCondition { header, body, columns, filter: _ } = condition;
-        let (schema, mut inputs, _) =
-            decode_rows(header.clone(), body.clone(), &self.inputs)?.into_parts();
-        for (input, name) in zip(&mut inputs, columns).filter(|(_, name)| !name.is_empty()) {
-            let Some(value) = row.column_by_name(name) else { return Ok(false) };
-            *input = cast(value, input.data_type())?;
+        let inputs = decode_rows(header.clone(), body.clone(), &self.inputs)?;
+        Ok(filter_record_batch(rows, &self.test_rows(inputs, columns, rows)?)?)
+    }
+
+    /// Tests rows, whose `columns` replace some values of the one row of `inputs`.
+    fn test_rows(
+        &self,
+        inputs: RecordBatch,
+        columns: &[String],
+        rows: &RecordBatch,
+    ) -> Result<BooleanArray> {
+        let (schema, mut inputs, _) = inputs.into_parts();
+        let repeated = UInt32Array::from_value(0, rows.num_rows());
+        for (input, name) in zip(&mut inputs, columns) {
+            *input = match name.is_empty() {
+                true => take(input, &repeated, None)?,
+                false => cast(rows.column(rows.schema_ref().index_of(name)?), input.data_type())?,
+            };
         }
         let passed = self.condition.evaluate(&RecordBatch::try_new(schema, inputs)?)?;
-        Ok(as_boolean_array(&passed.into_array(1)?)?.true_count() > 0)
+        Ok(as_boolean_array(&passed.into_array(rows.num_rows())?)?.clone())
     }
 }

@@ -45,7 +45,7 @@ pub use self::key_tests::fixed_value;
 use self::{
     compiler::ProgramCompiler,
     final_calls::FinalCalls,
-    steps::{ProgramRows, ProgramRun},
+    steps::{JoinSource, ProgramRows, ProgramRun, ProgramStep},
     subprogram::RowSubprogram,
 };
 use super::{
@@ -108,6 +108,23 @@ impl RowProgram {
             has_operators: compiler.has_operators,
             runs_to_skip: AtomicU32::new(0),
         })
+    }
+
+    /// Lets the lookup of a query over one table take a reservation along. Returns true if it tests the whole condition; `None` if
+    /// there is no such lookup.
+    pub fn mark_source(&mut self) -> Option<bool> {
+        let mut steps = self.body.main.steps.iter_mut();
+        let (join, later) = steps.find_map(|step| match step {
+            ProgramStep::Join(join) => Some((join.as_mut(), [].as_slice())),
+            ProgramStep::LimitedJoin(limited) => {
+                Some((&mut limited.join, limited.later.as_slice()))
+            }
+            _ => None,
+        })?;
+        let JoinSource::Stored(lookup, _) = &mut join.source else { return None };
+        lookup.is_source = true;
+        let mut rest = later.iter().chain(steps.map(|step| &*step));
+        Some(rest.all(|step| !matches!(step, ProgramStep::Filter(_))))
     }
 
     /// Returns true if the program ends with calls that must run only once.

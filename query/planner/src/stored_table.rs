@@ -209,9 +209,14 @@ impl StoredTable {
         avoided.extend(silent.map(|node| node.id()));
         if let (None, [chunk], Some(backend)) =
             (self.table.hypertable(), chunks, &statement.backend)
-            && let Some(fragment) = chunk.read_by_session(backend.pid, &avoided)
         {
-            return Ok(vec![fragment]);
+            let own = statement.snapshot.own.as_ref();
+            let lags = |node: &_| own.is_some_and(|own| own.in_transit(chunk.id, *node).is_some());
+            let slower = chunk.nodes().filter(lags).chain(avoided.iter().copied()).collect();
+            let choose = |except| chunk.read_by_session(backend.pid, except);
+            if let Some(fragment) = choose(&slower).or_else(|| choose(&avoided)) {
+                return Ok(vec![fragment]);
+            }
         }
         let fragments = route(chunks, &avoided).or_else(|_| route(chunks, failed));
         fragments.or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {

@@ -51,6 +51,8 @@ pub struct TableLookup {
     /// The same for the order.
     order_index: Option<String>,
     key_order: Vec<KeyOrder>,
+    /// True if it belongs to a program, and finds the rows that its statement changes or locks.
+    pub(crate) is_source: bool,
 }
 
 impl TableLookup {
@@ -117,6 +119,7 @@ impl TableLookup {
             indexes,
             order_index,
             key_order: Vec::new(),
+            is_source: false,
         })
     }
 
@@ -144,6 +147,24 @@ impl TableLookup {
         values: &[(ArrayRef, PgType)],
         ctx: &QueryContext,
     ) -> Option<RecordBatch> {
+        self.fetch_listed(values, false, ctx).await
+    }
+
+    /// Like [`Self::find_listed`], for the rows that the statement changes.
+    pub async fn take_listed(
+        &self,
+        values: &[(ArrayRef, PgType)],
+        ctx: &QueryContext,
+    ) -> Option<RecordBatch> {
+        self.fetch_listed(values, true, ctx).await
+    }
+
+    async fn fetch_listed(
+        &self,
+        values: &[(ArrayRef, PgType)],
+        is_source: bool,
+        ctx: &QueryContext,
+    ) -> Option<RecordBatch> {
         let find = async {
             let mut tests = Vec::with_capacity(values.len());
             for (key, (values, pg_type)) in values.iter().enumerate() {
@@ -153,15 +174,16 @@ impl TableLookup {
                     Test::In(key_values(values, *pg_type)?.into_iter().flatten().collect()),
                 ));
             }
-            self.fetch(WantedRows { tests, ..WantedRows::default() }, ctx).await
+            self.fetch(WantedRows { tests, ..WantedRows::default() }, is_source, ctx).await
         };
         find.await.inspect_err(|error| tracing::debug!(%error, "a lookup needs a plan")).ok()
     }
 
-    /// Returns the wanted rows. After an error, the caller must run a plan.
+    /// Returns the wanted rows. The source of a change or lock takes their reservation along. After an error, the caller must run a plan.
     pub(crate) async fn fetch(
         &self,
         wanted: WantedRows,
+        is_source: bool,
         ctx: &QueryContext,
     ) -> Result<RecordBatch, Error> {
         let statement = ctx.statement();
@@ -197,7 +219,8 @@ impl TableLookup {
         let is_narrow = wanted.first.is_some()
             || !used.is_empty()
             || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
-        let reservation = statement.attempt.reservation.take_for(self.table.table().id);
+        let waiting = is_source.then_some(&statement.attempt.reservation);
+        let reservation = waiting.and_then(|own| own.take_for(self.table.table().id));
         let fragments = if let (Some(own), [chunk]) = (&reservation, chunks.as_slice())
             && !statement.suspects.now().contains(&own.node)
             && let Some(fragment) = chunk.read_at(own.node)

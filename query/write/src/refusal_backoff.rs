@@ -21,8 +21,8 @@ pub enum WriteAssumption {
     NoCompetitor,
     /// The row with its key exists, and no other transaction holds it.
     FreeRow,
-    /// The same for a row that must pass a further condition.
-    PassingRow,
+    /// The same for the rows of a condition that names no primary key, of which there are a few.
+    FoundRows,
     /// It assigns each unique key its old value.
     SameKeys,
 }

@@ -9,10 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use arrow::{
-    array::{Array, ArrayRef, RecordBatch},
-    compute::cast,
-};
+use arrow::array::{Array, ArrayRef, RecordBatch};
+use hypertide_distributed::value_hashes::{hash_names, hashes, key_hashes, mix_in};
 use hypertide_meta::catalog::{Rule, Table};
 use hypertide_proto::{
     ids::Csn,
@@ -20,14 +18,11 @@ use hypertide_proto::{
     schema::{Column, Key},
 };
 use hypertide_runtime::Error;
-use hypertide_sql::{
-    functions::call::key_kernel,
-    pg_types::{pg_type::PgType, stored_form::to_stored},
-};
+use hypertide_sql::pg_types::stored_form::to_stored;
 use hypertide_storage::{PlaceScope, Tombstone, TombstoneRole};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
-use super::split_by_chunk::{column_hashes, hashes, times, value_hashes};
+use super::split_by_chunk::{column_hashes, times};
 
 /// The place of each row in one key; `None` if the row has no value in it.
 pub type KeyPlaces = Vec<Option<u64>>;
@@ -133,15 +128,7 @@ impl Places {
             let mut of_key = seed_places(table, key, rows, seed)?;
             for column in columns_of(table, key) {
                 let values = values_of(table, &column.name, rows)?;
-                let pg_type = PgType::of_column(column.column_type);
-                // Equal values of types such as `jsonb` can have different texts.
-                let hashed = match key_kernel(pg_type) {
-                    Some(_) => {
-                        value_hashes(&cast(values, &column.column_type.to_arrow())?, pg_type)?
-                    }
-                    None => column_hashes(table, &column.name, values)?,
-                };
-                mix_in(&mut of_key, &hashed);
+                mix_in(&mut of_key, &key_hashes(values, column.column_type)?);
             }
             places.add_key(of_key);
         }
@@ -244,7 +231,7 @@ pub(crate) fn has_keyless_rows(table: &Table) -> bool {
 }
 
 /// Hashes the definitions on which the places of a table depend. Never 0, which stands for [`PlaceRule::Partitioning`].
-fn fingerprint_of(table: &Table) -> u64 {
+pub fn fingerprint_of(table: &Table) -> u64 {
     let of_keys = table.columns.keys.iter().fold(0, |hash, key| {
         let kind = [u8::from(key.is_total()), u8::from(key.nulls_not_distinct)];
         hash_names(xxh3_64_with_seed(&kind, hash), key.columns_read().map(String::as_str))
@@ -307,17 +294,6 @@ fn seed_places<T: Clone>(
         }
     }
     Ok(places)
-}
-
-fn mix_in(places: &mut [Option<u64>], values: &[i64]) {
-    for (place, value) in places.iter_mut().zip(values) {
-        *place =
-            place.map(|seed| xxh3_64([seed.to_be_bytes(), value.to_be_bytes()].as_flattened()));
-    }
-}
-
-fn hash_names<'a>(seed: u64, names: impl Iterator<Item = &'a str>) -> u64 {
-    names.fold(seed, |hash, name| xxh3_64_with_seed(name.as_bytes(), hash))
 }
 
 fn total_keys(table: &Table) -> impl Iterator<Item = &Key> {

@@ -10,22 +10,17 @@
 use std::collections::HashMap;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, PrimitiveArray, RecordBatch},
-    datatypes::{
-        DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int16Type, Int32Type,
-        Int64Type, TimestampMicrosecondType, UInt16Type,
-    },
+    array::{Array, ArrayRef, AsArray, RecordBatch},
+    datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType},
 };
+use hypertide_distributed::value_hashes::{hashes, typed_hashes};
 use hypertide_meta::catalog::{Chunk, Dimension, Rule, Table, TableKind};
 use hypertide_proto::{
-    partition::{HashKey, bucket, hash},
+    partition::bucket,
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_runtime::Error;
-use hypertide_sql::{
-    functions::call::comparison_keys,
-    pg_types::{pg_type::PgType, stored_form::to_stored, uuid_v7::UuidTime},
-};
+use hypertide_sql::pg_types::uuid_v7::UuidTime;
 
 use super::row_checks::null_in;
 
@@ -190,60 +185,10 @@ pub(super) fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Ve
 
 /// Returns the hash of each value of a table column. Values that are equal in PostgreSQL have the same hash.
 pub fn column_hashes(table: &Table, name: &str, array: &ArrayRef) -> Result<Vec<i64>, Error> {
-    match table.columns.column(name).map(|column| column.column_type) {
-        Some(column_type) if !column_type.is_stored_as_is() => {
-            value_hashes(array, PgType::of_column(column_type))
-        }
-        _ => hashes(array.as_ref()),
+    match table.columns.column(name) {
+        Some(column) => typed_hashes(array, column.column_type),
+        None => hashes(array.as_ref()),
     }
-}
-
-/// Like [`column_hashes`], for values of any type.
-pub fn value_hashes(array: &ArrayRef, pg_type: PgType) -> Result<Vec<i64>, Error> {
-    hashes(to_stored(&comparison_keys(array, pg_type)?)?.as_ref())
-}
-
-/// Returns the hash of each value.
-pub(super) fn hashes(array: &dyn Array) -> Result<Vec<i64>, Error> {
-    fn each<T, A: Iterator<Item = Option<T>>>(values: A, key: impl Fn(&T) -> i64) -> Vec<i64> {
-        let null = hash(HashKey::Null);
-        values.map(|value| value.map_or(null, |value| key(&value))).collect()
-    }
-    let int = |value: i64| hash(HashKey::Int(value.into()));
-    Ok(match array.data_type() {
-        DataType::Int16 => each(array.as_primitive::<Int16Type>().iter(), |v| int((*v).into())),
-        DataType::Int32 => each(array.as_primitive::<Int32Type>().iter(), |v| int((*v).into())),
-        DataType::Int64 => each(array.as_primitive::<Int64Type>().iter(), |v| int(*v)),
-        DataType::Date32 => each(array.as_primitive::<Date32Type>().iter(), |v| int((*v).into())),
-        DataType::Timestamp(..) => {
-            let array: &PrimitiveArray<TimestampMicrosecondType> = array.as_primitive();
-            each(array.iter(), |v| int(*v))
-        }
-        DataType::Float32 => {
-            each(array.as_primitive::<Float32Type>().iter(), |v| hash(HashKey::Float((*v).into())))
-        }
-        DataType::Float64 => {
-            each(array.as_primitive::<Float64Type>().iter(), |v| hash(HashKey::Float(*v)))
-        }
-        DataType::Decimal128(..) => {
-            each(array.as_primitive::<Decimal128Type>().iter(), |v| hash(HashKey::Int(*v)))
-        }
-        DataType::Boolean => each(array.as_boolean().iter(), |v| hash(HashKey::Bool(*v))),
-        DataType::Utf8 => each(array.as_string::<i32>().iter(), |v| hash(HashKey::Text(v))),
-        // Each dictionary entry is hashed once.
-        DataType::Dictionary(key, _) if **key == DataType::UInt16 => {
-            let array = array.as_dictionary::<UInt16Type>();
-            let entries = hashes(array.values().as_ref())?;
-            #[expect(
-                clippy::indexing_slicing,
-                reason = "a key that is not null lies in its dictionary"
-            )]
-            let hash = |key: &u16| entries[usize::from(*key)];
-            each(array.keys().iter(), hash)
-        }
-        DataType::Binary => each(array.as_binary::<i32>().iter(), |v| hash(HashKey::Bytes(v))),
-        other => return Err(Error::unsupported(format_args!("a hash dimension of type {other}"))),
-    })
 }
 
 /// Groups rows by equal keys.

@@ -39,7 +39,7 @@ use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
 use postponed::PostponedWrite;
 use reserve::RowConflict;
-pub use reserve::{ConditionalRead, LostAttempts, OPTIMISTIC_ROWS_MAX, WriteAttempts};
+pub use reserve::{FindingReplica, LostAttempts, RowQuery, WriteAttempts};
 use share::{LoggedPart, PartKind, Share};
 pub use statement_state::StatementState;
 use tokio::task::{JoinHandle, JoinSet};
@@ -153,6 +153,7 @@ pub struct Writer {
     encoding: VecDeque<(Place, Encoding)>,
     under_way: JoinSet<Delivery>,
     syncs: replicate::DeferredSyncs,
+    trailing: replicate::TrailingParts,
     /// True if a query has run since the last INSERT in one round.
     pub has_read: bool,
     /// Number of rows that their lookup has reserved.
@@ -220,6 +221,7 @@ impl Writer {
             encoding: VecDeque::new(),
             under_way: JoinSet::new(),
             syncs: Default::default(),
+            trailing: Default::default(),
             has_read: false,
             rows_taken_by_lookups: 0,
             failed: None,
@@ -260,6 +262,7 @@ impl Writer {
         (!self.shares.is_empty() && !self.is_all_buffered()).then(|| {
             OwnRows::new(self.txn.id(), parts)
                 .with_erased(self.erased_times())
+                .with_parts_in_transit(self.trailing.in_transit())
                 .with_pin(self.pin_parts(self.step.next()))
         })
     }
@@ -459,6 +462,7 @@ impl Writer {
     /// Starts a task that aborts the transaction and tells the data nodes; `None` if the node is stopping.
     fn abort_in_background(&mut self) -> Option<JoinHandle<()>> {
         self.under_way = JoinSet::new();
+        self.trailing.clear();
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let context = Arc::clone(&self.context);
         let txn = self.txn.id();

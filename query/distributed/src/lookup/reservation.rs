@@ -1,6 +1,6 @@
-//! A reservation that travels with a lookup. The data node makes it only if the row that it finds passes a condition.
+//! A reservation that travels with a lookup. The data node makes it only if it finds rows that pass a condition.
 //!
-//! To its writer it is a `Prepare` that may be lost: no lookup may take it, and a node of an older release ignores it.
+//! To its writer it is a `Prepare` that may be lost: perhaps no lookup takes it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,7 +16,7 @@ use hypertide_proto::{
     error::RpcError,
     ids::{NodeId, TableId},
     wire::{
-        query::{ExecuteReply, RowCondition},
+        query::{ExecuteReply, FoundPart, RowCondition},
         storage::{PrepareReply, PrepareRequest},
     },
 };
@@ -29,13 +29,26 @@ use crate::FragmentCodec;
 pub struct CarriedReservation {
     pub table: TableId,
     pub node: NodeId,
-    pub condition: RowCondition,
+    /// `None` if the lookup tests the whole condition.
+    pub condition: Option<RowCondition>,
+    /// An encoded [`RowSelection`](super::keyed_rows::RowSelection).
+    pub selection: Bytes,
+    /// The node replaces its last part.
     pub prepare: PrepareRequest,
-    /// Dropped unless the node has accepted the parts.
-    pub reply: oneshot::Sender<PrepareReply>,
+    /// Dropped unless the node answers.
+    pub reply: oneshot::Sender<CarriedReply>,
 }
 
-/// The reservation that waits for the next lookup of a statement.
+/// The answer of the node.
+#[derive(Debug)]
+pub struct CarriedReply {
+    /// `None` unless it has accepted the parts.
+    pub prepared: Option<PrepareReply>,
+    /// The part that it has made, even if it has refused it.
+    pub found: Option<FoundPart>,
+}
+
+/// The reservation that waits for the lookup of the rows that a statement changes or locks.
 #[derive(Debug, Default)]
 pub struct WaitingReservation(Mutex<Option<Box<CarriedReservation>>>);
 

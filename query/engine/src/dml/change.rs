@@ -397,7 +397,7 @@ async fn take_snapshot(
     let may_call = || session.engine.catalog.image().catalog.routines().next().is_some();
     if reads_no_rows(session, ast) && !may_call() {
         session.snapshot_for_append().await.map(Some)
-    } else if matches!(ast, Ast::Update(_) | Ast::Delete(_)) && !has_write_id {
+    } else if matches!(ast, Ast::Update(_) | Ast::Delete(_) | Ast::Query(_)) && !has_write_id {
         Box::pin(point_change::begin_beside_buffer(session, ast, prepared, values)).await
     } else {
         session.fresh_snapshot().await.map(Some)

@@ -16,6 +16,7 @@ pub(crate) mod present_rows;
 mod replacement;
 pub(crate) mod row_hashes;
 mod row_ids;
+pub(crate) mod row_search;
 pub(crate) mod taken_row;
 #[cfg(test)]
 mod tests;

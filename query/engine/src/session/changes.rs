@@ -122,7 +122,7 @@ impl Session {
             // Dropping the writer discards the rows of earlier statements.
             Some(writes) => writes.check_repeatable()?,
             None => {
-                if !writer.is_buffering() {
+                if writer.needs_flush() {
                     let deadline = Instant::now() + self.engine.config.commit_deadline;
                     Box::pin(writer.flush_statement(deadline)).await?;
                 }

@@ -7,10 +7,7 @@ use std::{
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::{
-    compiled_expression::{CompiledExpression, CompiledQuery},
-    row_condition::CompiledCondition,
-};
+use hypertide_planner::compiled_expression::{CompiledExpression, CompiledQuery};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_write::commit_guard::CommitGuard;
@@ -43,31 +40,13 @@ pub(crate) struct PointPlan {
 /// The part of such a statement that is the same in each execution.
 #[derive(Debug)]
 pub(crate) struct PointProgram {
-    pub(crate) key: RowKey,
+    /// A value for each column of the primary key.
+    pub(crate) key: Vec<CompiledExpression>,
     /// Tests the condition, and computes the old columns followed by the new values. `None` unless that is all its work: it
     /// has no RETURNING, and concerns no key, rule, foreign key or trigger.
     pub(crate) plain_query: Option<CompiledQuery>,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
-    /// True if its expressions, rules or triggers may read other rows.
-    pub(crate) may_read_rows: bool,
-}
-
-/// The primary key that a condition names.
-#[derive(Debug)]
-pub(crate) struct RowKey {
-    /// One for each of its columns.
-    pub(crate) values: Vec<CompiledExpression>,
-    pub(crate) further: FurtherCondition,
-}
-
-/// The demands of a condition on the row with its key.
-#[derive(Debug)]
-pub(crate) enum FurtherCondition {
-    None,
-    /// The whole condition, which a data node can test.
-    ForDataNode(CompiledCondition),
-    ForAccessNode,
 }
 
 /// The end of a statement's part in a group.

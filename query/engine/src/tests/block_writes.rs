@@ -1,6 +1,8 @@
 //! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
 
+mod found_rows;
 mod random_blocks;
+mod trailing_parts;
 
 use super::cluster::Cluster;
 use crate::Session;
@@ -461,10 +463,10 @@ fn a_key_that_the_block_has_removed_is_no_parent() {
 
 #[test]
 fn a_block_sends_its_parts_again_to_a_replica_that_has_lost_them() {
-    ["", "AND n = 0"].into_iter().for_each(cut_power_in_blocks);
+    ["id = #", "id = # AND n = 0", "id IN (#, 99)"].into_iter().for_each(cut_power_in_blocks);
 }
 
-fn cut_power_in_blocks(further: &str) {
+fn cut_power_in_blocks(condition: &str) {
     let cluster = Cluster::start(0);
     let mut node = cluster.start_lazy_node();
     let [mut session, mut other] = [0; 2].map(|_| cluster.session());
@@ -482,7 +484,7 @@ fn cut_power_in_blocks(further: &str) {
     ] {
         for sql in [
             "BEGIN",
-            &format!("UPDATE t SET n = n + 1 WHERE id = {id} {further}"),
+            &format!("UPDATE t SET n = n + 1 WHERE {condition}").replace('#', &id.to_string()),
             &format!("INSERT INTO t VALUES (-{id}, 0)"),
         ] {
             must(&cluster, &mut session, sql);
@@ -496,24 +498,4 @@ fn cut_power_in_blocks(further: &str) {
     let _node = cluster.cut_power(node);
     let rows = must(&cluster, &mut other, "SELECT * FROM t ORDER BY id");
     assert_eq!(rows, "id|n\n-2|0\n-1|0\n1|1\n2|1\n3|10\nSELECT 5\n");
-}
-
-#[test]
-fn all_paths_reserve_the_same_place_for_a_renamed_key() {
-    let cluster = Cluster::start(2);
-    let mut session = cluster.session();
-    for sql in [
-        "CREATE TABLE t (old int PRIMARY KEY, mail text UNIQUE, n int)",
-        "INSERT INTO t SELECT n, 'm' || n, 0 FROM generate_series(1, 5) n",
-        "ALTER TABLE t RENAME old TO id",
-        "BEGIN",
-        "UPDATE t SET n = 1 WHERE id = 1",
-        "UPDATE t SET n = 1 WHERE mail = 'm2'",
-        "DELETE FROM t WHERE id = 3 AND n = 0",
-        "SELECT FROM t WHERE id = 4 FOR UPDATE",
-    ] {
-        must(&cluster, &mut session, sql);
-    }
-    let free = must(&cluster, &mut cluster.session(), "SELECT id FROM t FOR UPDATE SKIP LOCKED");
-    assert_eq!(free, "id\n5\nSELECT 1\n");
 }

@@ -70,13 +70,15 @@ impl Cluster {
         let servers = vec![server];
         let mut cluster =
             Self { runtime, engine, root, servers, access, nodes: Vec::new(), channels };
-        for number in 1..=data_nodes {
-            let access = vec![cluster.access.clone()];
-            let (node, _) = cluster.start_node(&format!("dn{number}"), access);
-            let ready = async { tokio::time::timeout(PATIENCE, node.ready()).await };
-            cluster.runtime.block_on(ready).expect("soon").expect("it registers");
-        }
+        (1..=data_nodes).for_each(|number| cluster.add_node(&format!("dn{number}")));
         cluster
+    }
+
+    /// Starts a data node, and waits until it has registered.
+    pub(crate) fn add_node(&mut self, name: &str) {
+        let (node, _) = self.start_node(name, vec![self.access.clone()]);
+        let ready = async { tokio::time::timeout(PATIENCE, node.ready()).await };
+        self.runtime.block_on(ready).expect("soon").expect("it registers");
     }
 
     /// Starts a data node and returns it with its address. Without `access` it waits to be added to a cluster.

@@ -32,7 +32,7 @@ impl<'a> WriterLoan<'a> {
         place: &'a mut Writer,
     ) -> Result<Self, Error> {
         let _ended_by_statement = session.begin_calling_statement();
-        if !place.is_buffering() {
+        if place.needs_flush() {
             Box::pin(place.flush_statement(session.commit_deadline())).await?;
         }
         let statement = mem::take(&mut place.statement);

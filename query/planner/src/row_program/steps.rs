@@ -256,7 +256,7 @@ impl JoinSource {
             Self::Stored(lookup, tests) => {
                 let mut wanted = tests.evaluate(earlier, run).await?;
                 wanted.first = if earlier.count == 0 { Some(0) } else { first };
-                Box::pin(lookup.fetch(wanted, run.context()?)).await?.into()
+                Box::pin(lookup.fetch(wanted, lookup.is_source, run.context()?)).await?.into()
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");

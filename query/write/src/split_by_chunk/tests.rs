@@ -15,7 +15,7 @@ use hypertide_meta::catalog::{Chunk, ChunkState, Dimension, Hypertable};
 use hypertide_planner::prune::condition;
 use hypertide_proto::{
     ids::{ChunkId, Csn, DimensionId, Epoch, Generation, NodeId, TableId},
-    partition::bucket_range,
+    partition::{HashKey, bucket_range, hash},
     schema::{Column, ColumnType, TableSchema, UTC},
     time::TimeRange,
 };

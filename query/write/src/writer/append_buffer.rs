@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{
     array::{BooleanArray, RecordBatch},
-    compute::{and, concat_batches, kernels::cmp::eq},
+    compute::{and, concat, concat_batches, kernels::cmp::eq},
     datatypes::DataType,
 };
 use datafusion::common::ScalarValue;
@@ -71,7 +71,14 @@ impl AppendBuffer {
     }
 
     pub(super) fn has_rows_of(&self, table: TableId) -> bool {
-        self.appends.iter().any(|append| append.table.id == table)
+        self.rows_of(table).next().is_some()
+    }
+
+    fn rows_of(&self, table: TableId) -> impl Iterator<Item = &RecordBatch> {
+        self.appends
+            .iter()
+            .filter(move |append| append.table.id == table)
+            .map(|append| &append.rows)
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -196,6 +203,28 @@ impl Writer {
             }
         }
         Ok(None)
+    }
+
+    /// Counts the buffered rows of a table.
+    pub fn count_buffered(&self, table: &Table) -> usize {
+        self.buffer.rows_of(table.id).map(RecordBatch::num_rows).sum()
+    }
+
+    /// Returns some columns of these rows. There must be a row, and the writer [able to search](Self::can_search_buffer) them.
+    pub fn buffered_columns<'a>(
+        &self,
+        table: &Table,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Result<RecordBatch, Error> {
+        let schema = table.columns.to_arrow();
+        let mut columns = Vec::new();
+        for name in names {
+            let at = schema.index_of(name)?;
+            let pieces: Vec<_> =
+                self.buffer.rows_of(table.id).map(|rows| rows.column(at).as_ref()).collect();
+            columns.push((name, from_stored(&concat(&pieces)?, schema.field(at).data_type())?));
+        }
+        Ok(RecordBatch::try_from_iter(columns)?)
     }
 
     /// Replaces a buffered row by a checked one with the same keys. Returns false if there is no room for it.

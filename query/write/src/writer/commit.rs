@@ -79,6 +79,7 @@ impl Writer {
             return Ok(Committed::Empty);
         }
         self.set_in_block(false);
+        self.trailing.clear();
         let deadline = self.allow_resending(deadline);
         loop {
             let result = self.propose(write, deadline).await;

@@ -1,6 +1,6 @@
 //! The memory and the parts of a transaction, for the tests of the engine.
 
-use super::Writer;
+use super::{Members, Writer};
 
 /// The figures of a [`Writer`] at one moment.
 #[derive(Debug)]
@@ -15,6 +15,8 @@ pub struct WriterFootprint {
     pub listed_bytes: usize,
     /// Numbers of parts and rows in each chunk.
     pub shares: Vec<(u32, u64)>,
+    /// Number of acknowledgements of parts that the commit still needs.
+    pub lacking_parts: usize,
     /// Number of rows that their lookup has reserved.
     pub rows_taken_by_lookups: u64,
 }
@@ -28,6 +30,7 @@ impl Writer {
             kept_bytes: self.kept_bytes,
             listed_bytes: self.lists.bytes,
             shares: self.shares.values().map(|share| (share.count(), share.rows)).collect(),
+            lacking_parts: self.missing(Members::All).values().map(Vec::len).sum(),
             rows_taken_by_lookups: self.rows_taken_by_lookups,
         }
     }

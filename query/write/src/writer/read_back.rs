@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use hypertide_meta::Image;
 use hypertide_runtime::Error;
+use tokio::task::JoinHandle;
 
 use super::{Share, Writer, closed_concurrently};
 
@@ -11,7 +12,7 @@ use super::{Share, Writer, closed_concurrently};
 const ROUNDS_MAX: usize = 4;
 
 impl Writer {
-    /// Returns true if `image` has all chunks of the transaction, and their in-sync replicas have all its rows.
+    /// Returns true if `image` has all chunks of the transaction, and their in-sync replicas have all its rows or are about to get them.
     pub fn is_readable_in(&self, image: &Image) -> bool {
         #[cfg(feature = "bug_read_skips_buffer")]
         if self.is_all_buffered() && hypertide_proto::planted::shown("bug_read_skips_buffer") {
@@ -25,9 +26,22 @@ impl Writer {
         self.buffer.has_only_reserved_rows() && self.has_stored_parts(image)
     }
 
+    /// Returns true if a statement of a block must wait for data nodes before it ends.
+    pub fn needs_flush(&self) -> bool {
+        let only_trails = || {
+            self.gathers.is_empty()
+                && self.encoding.is_empty()
+                && self.under_way.is_empty()
+                && self.releases.iter().all(JoinHandle::is_finished)
+                && self.has_stored_parts(&self.context.catalog.image())
+        };
+        !self.is_buffering() && (self.trailing.is_empty() || !only_trails())
+    }
+
     fn has_stored_parts(&self, image: &Image) -> bool {
         self.shares.values().all(|share| {
-            let is_whole = |rid: &_| share.is_readable_at(*rid) && !self.is_sync_due(share, *rid);
+            let is_whole =
+                |rid: &_| self.trailing.completes(share, *rid) && !self.is_sync_due(share, *rid);
             let chunk = image.catalog.chunk(share.chunk.id);
             share.readable_count() == 0
                 || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))

@@ -5,6 +5,7 @@
 
 mod deferred_syncs;
 mod part_spool;
+mod trailing_parts;
 mod witnesses;
 
 use std::{
@@ -22,7 +23,11 @@ use hypertide_runtime::Error;
 use hypertide_storage::batch::Encoded;
 
 use self::part_spool::read_payloads;
-pub(super) use self::{deferred_syncs::DeferredSyncs, part_spool::PartSpool};
+pub(super) use self::{
+    deferred_syncs::DeferredSyncs,
+    part_spool::PartSpool,
+    trailing_parts::{TRAILING_PARTS_MAX, TrailingParts},
+};
 use super::{Members, RETRY_DELAY, RowConflict, Share, Writer};
 use crate::{
     deliver::{Delivery, Refused, Shipment, contended, prepare},
@@ -240,6 +245,9 @@ impl Writer {
             if missing.is_empty() {
                 if held_up.is_some() {
                     self.statement.places.polling = None;
+                }
+                if members == Members::All {
+                    self.trailing.clear();
                 }
                 return Ok(());
             }

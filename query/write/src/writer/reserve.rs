@@ -5,7 +5,7 @@
 //! each replica compares them with what has been committed since their snapshots.
 
 mod attempts;
-mod conditional_row;
+mod found_rows;
 mod lost_attempts;
 mod new_keys;
 mod row_wait;
@@ -18,13 +18,12 @@ use std::{
 
 use arrow::array::RecordBatch;
 pub use attempts::WriteAttempts;
-pub use conditional_row::ConditionalRead;
+pub use found_rows::{FindingReplica, RowQuery};
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
 pub use lost_attempts::LostAttempts;
-pub use new_keys::OPTIMISTIC_ROWS_MAX;
 use row_wait::{ChunkPlaces, add_places};
 pub(super) use row_wait::{RowConflict, StatementPlaces};
 use tokio::task::JoinSet;

@@ -43,7 +43,7 @@ pub(super) struct Share {
     delays_seal: bool,
     /// Tombstones below this number are from earlier epochs, or from before the restart of a replica.
     renewed_below: u32,
-    /// For some of them, the commit up to which a witness has found no conflict.
+    /// For some tombstones, the commit up to which a witness has found no conflict.
     pub(super) witnessed: BTreeMap<u32, Csn>,
     /// True if a tombstone has deleted rows, even if it is void by now.
     pub(super) has_deleted: bool,
@@ -119,6 +119,11 @@ impl Share {
         number
     }
 
+    /// Removes the last part, which no disk has received, for another one with its number.
+    pub(super) fn pop_unsent(&mut self) -> LoggedPart {
+        self.parts.pop_last().expect("it has a part").1
+    }
+
     /// Makes the parts since a mark void, and returns their rows and tombstones. `has_unanswered` is true if a disk may hold
     /// parts that it has not acknowledged.
     pub(super) fn void_since(&mut self, mark: WriteMark, has_unanswered: bool) -> Vec<LoggedPart> {
@@ -189,10 +194,14 @@ impl Share {
         self.renewed_below > 0
     }
 
-    /// Returns true if a replica has yet to accept parts from before the last change of the epoch.
+    /// Returns true if a replica has yet to accept parts from before the last change of the epoch, or trailing ones. A refusal does
+    /// not count against these while the first replica lacks a part, too.
     pub(super) fn is_renewing(&self) -> bool {
-        self.needed()
-            .any(|rid| self.lacking(rid).next().is_some_and(|number| number < self.renewed_below))
+        let has_old = |rid| self.lacking(rid).next().is_some_and(|own| own < self.renewed_below);
+        let has_trailing = |rid| self.lacking(rid).any(|own| self.witnessed.contains_key(&own));
+        self.needed().any(has_old)
+            || (self.needed().take(1).all(|first| self.is_readable_at(first))
+                && self.needed().any(has_trailing))
     }
 
     /// Returns a part, unless it is void.

@@ -13,9 +13,9 @@ use hypertide_sql::{
 
 use super::{row_by_row::compute_in_column_order, table_of};
 use crate::{
-    dml::update_delete::{matched_rows::columns_to_delete_by, point_program},
+    dml::update_delete::{matched_rows::columns_to_delete_by, point_program, row_search},
     session::{
-        Frame, compiled::reads_running_clock, point_changes::RowKey, resolve_table::find_lockable,
+        Frame, compiled::reads_running_clock, resolve_table::find_lockable,
         statement_cache::changes::PartPrograms,
     },
 };
@@ -31,20 +31,12 @@ pub(crate) fn compile_parts(frame: &Frame, bound: &mut BoundStatement) -> Vec<Pa
     }
     let parameters = &bound.parameters;
     let compile_part = |part: &Part| match part {
-        Part::Query(query) => {
-            PartPrograms { source: compile(frame, query, parameters), ..PartPrograms::default() }
-        }
-        Part::Lock(query) => {
-            let candidates = query.candidates_up_to(Some(ScalarKind::Parameter(parameters.len())));
-            let with_count = [parameters.as_slice(), &[PgType::INT8]].concat();
-            PartPrograms {
-                // Not all candidates are locked.
-                source: compile(frame, &candidates, &with_count)
-                    .filter(|own| !own.has_final_calls()),
-                locked_key: compile_locked_key(frame, query, &candidates.relation),
-                ..PartPrograms::default()
-            }
-        }
+        Part::Query(query) => PartPrograms {
+            source: compile(frame, query, parameters),
+            reads_only_matches: row_search::reads_only_earlier_part(&query.relation),
+            ..PartPrograms::default()
+        },
+        Part::Lock(query) => compile_lock(frame, query, parameters),
         Part::Change(change) => compile_change(frame, change, parameters).unwrap_or_default(),
     };
     bound.parts().map(compile_part).collect()
@@ -62,7 +54,7 @@ fn compile_change(
         }
         _ => Vec::from_iter(0..table.columns.columns.len()),
     };
-    let mut update = None;
+    let (mut update, mut search, mut reads_only_matches) = (None, None, false);
     let source = match &change.action {
         Action::Insert(insertion) => {
             update = insertion.conflict.as_ref().and_then(|own| own.update.as_ref());
@@ -73,7 +65,12 @@ fn compile_change(
             .and_then(|rows| compile(frame, rows, parameters))
         }
         Action::Update(rows) | Action::Delete(rows) => {
-            compile(frame, &rows.rows(&columns), parameters)
+            let query = rows.rows(&columns);
+            let mut source = compile(frame, &query, parameters);
+            search = row_search::compile(frame, &table, (&query.relation, &[]), source.as_mut())
+                .filter(|_| !rows.counts_identical);
+            reads_only_matches = !row_search::may_read_rows(frame, &table, change, &query.relation);
+            source
         }
         Action::Merge(merged) => compile(frame, &merged.query, parameters),
     };
@@ -85,7 +82,8 @@ fn compile_change(
             .map(Arc::new),
         returning: change.returning.as_ref().and_then(|own| compile(frame, &own.query, parameters)),
         point: point_program::compile(frame, &table, change).map(Arc::new),
-        locked_key: None,
+        reads_only_matches,
+        search,
     })
 }
 
@@ -97,15 +95,26 @@ fn is_list(relation: &Relation) -> bool {
     }
 }
 
-fn compile_locked_key(
-    frame: &Frame,
-    query: &LockingQuery,
-    candidates: &Relation,
-) -> Option<RowKey> {
-    let ([locked], Relation::Limit(limit)) = (query.tables.as_slice(), candidates) else {
-        return None;
-    };
-    point_program::compile_key(frame, &find_lockable(frame, &locked.table).ok()?, &limit.input)
+fn compile_lock(frame: &Frame, query: &LockingQuery, parameters: &[PgType]) -> PartPrograms {
+    let candidates = query.candidates_up_to(Some(ScalarKind::Parameter(parameters.len())));
+    let with_count = [parameters, &[PgType::INT8]].concat();
+    // Not all candidates are locked.
+    let source = compile(frame, &candidates, &with_count).filter(|own| !own.has_final_calls());
+    let mut programs = PartPrograms { source, ..PartPrograms::default() };
+    if let ([locked], Relation::Limit(limit)) = (query.tables.as_slice(), &candidates.relation)
+        && let Ok(table) = find_lockable(frame, &locked.table)
+    {
+        programs.reads_only_matches = ![&candidates, &query.counts]
+            .iter()
+            .any(|own| row_search::has_reading_expression(&own.relation));
+        programs.search = row_search::compile(
+            frame,
+            &table,
+            (&limit.input, &limit.order),
+            programs.source.as_mut(),
+        );
+    }
+    programs
 }
 
 fn compile(frame: &Frame, query: &BoundQuery, parameters: &[PgType]) -> Option<RowProgram> {

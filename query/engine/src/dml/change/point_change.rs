@@ -1,13 +1,14 @@
 //! Runs an UPDATE or DELETE of one row by its primary key in memory: as part of a [group commit](group_commit), or in the buffer of
 //! its transaction block.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use datafusion::common::ScalarValue;
 use hypertide_distributed::Snapshot;
+use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::Part;
-use hypertide_write::waits::LockTarget;
+use hypertide_write::{waits::LockTarget, writer::Writer};
 use sqlparser::ast::Statement as Ast;
 use tokio::sync::watch;
 
@@ -20,8 +21,9 @@ use crate::{
     },
     session::{
         Frame,
-        point_changes::{PointOutcome, PointPlan},
-        statement_cache::shapes::StatementShapes,
+        point_changes::{PointOutcome, PointPlan, PointProgram},
+        resolve_table::find_lockable,
+        statement_cache::{changes::RowSearch, shapes::StatementShapes},
     },
 };
 
@@ -30,6 +32,8 @@ const BINDINGS_MAX: usize = 3;
 /// Longest wait for the statements of the same row that run alone. Without it they would refuse each new group, whose statements
 /// would take their place, and a busy row would never return to groups.
 const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
+/// Number of buffered rows of a table up to which a statement tests its condition on them, rather than sending them.
+const TESTED_ROWS_MAX: usize = 512;
 
 /// Returns the number of changed rows; `None` if the statement had no effect and must run by itself. The caller keeps
 /// `alone` until then.
@@ -47,7 +51,10 @@ pub(super) async fn run_in_group(
         let snapshot = session.near_snapshot();
         let frame = session.frame_of(snapshot)?;
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
-        let plan = plan(session, &frame, ast, prepared, values).await;
+        let Some(chosen) = ChosenRows::of(session, &frame, ast, prepared, values).await else {
+            break;
+        };
+        let plan = chosen.by_key(&frame).await;
         let Some(plan) = plan.filter(|own| own.program.plain_query.is_some()) else { break };
         let row = (plan.table.id, plan.key.clone());
         if let Some(statements) = session.engine.lone_rows.lone_statements(&row) {
@@ -78,7 +85,7 @@ pub(super) async fn run_in_group(
     Ok(None)
 }
 
-/// Returns the snapshot for an UPDATE or DELETE in a block. Buffered rows stay unsent if the statement reads none of them.
+/// Returns the snapshot for an UPDATE, DELETE or lock in a block. Buffered rows stay unsent if the statement reads none of them.
 ///
 /// Returns `None` if the statement is done, since it has updated one of these rows without a message.
 pub(super) async fn begin_beside_buffer(
@@ -93,12 +100,15 @@ pub(super) async fn begin_beside_buffer(
         return Ok(Some(snapshot));
     };
     let frame = session.frame_of(snapshot.clone())?;
-    let plan = plan(session, &frame, ast, prepared, values).await;
-    if let Some(plan) = plan.filter(|own| writer.can_search_buffer(&own.table)) {
+    let chosen = ChosenRows::of(session, &frame, ast, prepared, values).await;
+    let Some(chosen) = chosen.filter(|own| writer.can_search_buffer(&own.table)) else {
+        return session.snapshot_with_own_rows(snapshot.image).await.map(Some);
+    };
+    if let Some(plan) = chosen.by_key(&frame).await {
         let key: Vec<_> = key_positions(&plan.table).into_iter().zip(plan.key.clone()).collect();
         // After an error, the statement meets it again.
         match writer.find_buffered(&plan.table, &key) {
-            Ok(None) if !plan.program.may_read_rows => return Ok(Some(snapshot)),
+            Ok(None) if chosen.reads_only_matches => return Ok(Some(snapshot)),
             Ok(Some(old))
                 if plan.program.plain_query.is_some() && !writer.row_moves.watches(&plan.table) =>
             {
@@ -113,29 +123,78 @@ pub(super) async fn begin_beside_buffer(
             }
             Ok(_) | Err(_) => {}
         }
+    } else if chosen.avoids_buffer(&frame, writer) {
+        return Ok(Some(snapshot));
     }
     session.snapshot_with_own_rows(snapshot.image).await.map(Some)
 }
 
-/// Returns the program of a statement with its row.
-async fn plan(
-    session: &Session,
-    frame: &Frame,
-    ast: &Ast,
-    prepared: &Prepared,
-    values: &[ScalarValue],
-) -> Option<PointPlan> {
-    let (compiled, hit) =
-        StatementShapes::of(session, prepared, ast)?.borrow_change(frame, compile_parts).await?;
-    let point = match (&compiled.bound.body, compiled.programs.as_slice()) {
-        (Part::Change(change), [only]) if check_rights(frame, change).is_ok() => {
-            only.point.clone().zip(table_of(frame, change).ok())
+/// The parts of a compiled UPDATE, DELETE or lock that choose its rows, with the values of one execution.
+struct ChosenRows {
+    table: Arc<Table>,
+    values: Vec<ScalarValue>,
+    point: Option<Arc<PointProgram>>,
+    search: Option<Arc<RowSearch>>,
+    reads_only_matches: bool,
+}
+
+impl ChosenRows {
+    async fn of(
+        session: &Session,
+        frame: &Frame,
+        ast: &Ast,
+        prepared: &Prepared,
+        values: &[ScalarValue],
+    ) -> Option<Self> {
+        let (compiled, hit) = StatementShapes::of(session, prepared, ast)?
+            .borrow_change(frame, compile_parts)
+            .await?;
+        let table = match compiled.bound.parts().collect::<Vec<_>>().as_slice() {
+            [Part::Change(change)] if check_rights(frame, change).is_ok() => {
+                table_of(frame, change).ok()
+            }
+            [Part::Lock(query), Part::Query(_)] => query
+                .tables
+                .first()
+                .and_then(|own| find_lockable(frame, &own.table).ok())
+                .map(Arc::new),
+            _ => None,
+        };
+        let chosen = table.zip(compiled.programs.first()).map(|(table, first)| Self {
+            table,
+            values: hit.values(values).into_owned(),
+            point: first.point.clone(),
+            search: first.search.clone(),
+            reads_only_matches: compiled.programs.iter().all(|own| own.reads_only_matches),
+        });
+        hit.give_back(compiled);
+        chosen
+    }
+
+    /// Returns the program of the statement with its only row.
+    async fn by_key(&self, frame: &Frame) -> Option<PointPlan> {
+        let program = self.point.clone()?;
+        let key = compute_key(&self.table, &program.key, &frame.execution(&self.values)).await?;
+        Some(PointPlan {
+            table: Arc::clone(&self.table),
+            key,
+            values: self.values.clone(),
+            program,
+        })
+    }
+
+    /// Returns true if its search certainly reads no buffered row.
+    fn avoids_buffer(&self, frame: &Frame, writer: &Writer) -> bool {
+        let Some(search) = self.search.as_ref().filter(|_| self.reads_only_matches) else {
+            return false;
+        };
+        match (writer.count_buffered(&self.table), &search.condition) {
+            (0, _) => true,
+            (..=TESTED_ROWS_MAX, Some(condition)) => writer
+                .buffered_columns(&self.table, condition.columns())
+                .and_then(|rows| condition.passes_any(&rows, &frame.execution(&self.values)))
+                .is_ok_and(|passes| !passes),
+            _ => false,
         }
-        _ => None,
-    };
-    hit.give_back(compiled);
-    let (program, table) = point?;
-    let values = hit.values(values).into_owned();
-    let key = compute_key(&table, &program.key, &frame.execution(&values)).await?;
-    Some(PointPlan { table, key, values, program })
+    }
 }

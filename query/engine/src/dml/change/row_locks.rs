@@ -12,10 +12,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::{
     array::{AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions},
     compute::{cast, filter_record_batch},
-    datatypes::{Int64Type, Schema},
+    datatypes::{Int64Type, Schema, SchemaRef},
 };
 use datafusion::common::ScalarValue;
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
+use hypertide_distributed::lookup::{LOOKUP_ROWS_MAX, keyed_rows::FirstRows};
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::{ChunkId, Csn},
@@ -42,7 +43,7 @@ use super::{
 };
 use crate::{
     dml::update_delete::{
-        taken_row::read_and_take,
+        taken_row::RowTaking,
         tombstones::{FEW_PLACES_MAX, place_rule},
     },
     session::{Frame, resolve_table::find_lockable},
@@ -116,13 +117,9 @@ impl RunningStatement<'_> {
         read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
             let with_count = [self.values, &[ScalarValue::Int64(read)]].concat();
-            let reading = async {
-                let found =
-                    self.collect_source(&with_count, || query.first_candidates(read)).await?;
-                Ok((found.1.count(), found))
-            };
+            let reading = self.collect_source(&with_count, || query.first_candidates(read));
             let ((schema, candidates), is_locked) =
-                Box::pin(self.lock_beside(writer, query, reading)).await?;
+                Box::pin(self.lock_beside(writer, query, counts, reading)).await?;
             let choices = self.choose_rows(writer, query, &candidates, needed, is_locked).await?;
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
             match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)
@@ -144,29 +141,57 @@ impl RunningStatement<'_> {
         Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
     }
 
-    /// Awaits the candidates, which come with their number. Also returns true if it has locked the only one meanwhile.
-    async fn lock_beside<T: Send>(
+    /// Awaits the candidates. If it has chosen and locked its rows meanwhile, returns only these, and true.
+    async fn lock_beside(
         &self,
         writer: &mut Writer,
         query: &LockingQuery,
-        reading: impl Future<Output = Result<(usize, T), Error>> + Send,
-    ) -> Result<(T, bool), Error> {
-        let key = self.programs.and_then(|own| own.locked_key.as_ref());
-        let is_plain = matches!(query.plain_counts(self.values), Some([None, None | Some(1..)]));
-        let (Some(key), [locked], true) =
-            (key, query.tables.as_slice(), is_plain && writer.is_in_block())
+        counts: [Option<i64>; 2],
+        reading: impl Future<Output = Result<(SchemaRef, KeptRows), Error>> + Send,
+    ) -> Result<((SchemaRef, KeptRows), bool), Error> {
+        let count = count_locked(counts).map(|rows| rows as usize);
+        let search = self.programs.and_then(|own| own.search.as_deref());
+        let (Some(search), [locked], true) =
+            (search, query.tables.as_slice(), count != Some(0) && writer.is_in_block())
         else {
-            return Ok((reading.await?.1, false));
+            return Ok((reading.await?, false));
         };
         let table = Arc::new(find_lockable(self.frame, &locked.table)?);
+        let skips_held = locked.policy == WaitPolicy::Skip;
         // A parent may be skipped for an open child, and must then stay free.
-        if locked.policy == WaitPolicy::Skip && table.is_referenced() {
-            return Ok((reading.await?.1, false));
+        if skips_held && (table.is_referenced() || search.order.is_none()) {
+            return Ok((reading.await?, false));
         }
-        let change = TableChange::new(self.frame, table, self.values);
+        let first = count.map(|count| FirstRows {
+            order: search.order.clone().unwrap_or_default(),
+            count,
+            skips_held,
+            skips_changed: !writer.repeats_reads,
+        });
+        let change = &TableChange::new(self.frame, table, self.values);
+        let reading = async {
+            let (schema, candidates) = reading.await?;
+            let rows = match candidates.count() {
+                ..=LOOKUP_ROWS_MAX => candidates.joined().try_next().await?,
+                _ => None,
+            };
+            let rows = rows.filter(|own| own.num_rows() == candidates.count());
+            let keys = rows.as_ref().map(|own| {
+                take_keys(&change.table, locked, own, own.num_columns() - locked.columns.len())
+            });
+            Ok(((schema, candidates, rows), keys.transpose()?))
+        };
         let role = TombstoneRole::Lock(locked.strength);
-        let (rows, chunk) = read_and_take(&change, writer, key, role, reading).await?;
-        Ok((rows, chunk.is_some()))
+        let taking = RowTaking { change, role, search: Some(search), first };
+        let ((schema, mut candidates, rows), held) =
+            taking.read_and_take(writer, reading.boxed()).await?;
+        if let Some((rows, chosen)) = rows.zip(held.as_ref().and_then(|own| own.chosen.as_ref())) {
+            candidates = KeptRows::default();
+            candidates
+                .push(self.frame.engine.row_limit(), filter_record_batch(&rows, chosen)?)
+                .await?;
+        }
+        Ok(((schema, candidates), held.is_some()))
     }
 
     /// Locks the chosen rows, and returns all but the first `skip`.

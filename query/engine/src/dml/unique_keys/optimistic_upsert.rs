@@ -8,24 +8,27 @@ use arrow::{
     array::{RecordBatch, UInt32Array},
     compute::take_record_batch,
 };
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
+use hypertide_distributed::lookup::keyed_rows::OPTIMISTIC_ROWS_MAX;
 use hypertide_proto::ids::ChunkId;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{is_volatile_call, statement::ConflictUpdate, tree::Relation};
 use hypertide_storage::TombstoneRole;
-use hypertide_write::writer::{OPTIMISTIC_ROWS_MAX, Writer};
+use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
 
 use super::{
-    Keyed, Policy, conflicts, key_holders::may_have_new_key, key_search::look_up_keys, sets_key,
-    table_keys::TableKeys,
+    Keyed, Policy, conflicts, key_holders::may_have_new_key, plain, sets_key, table_keys::TableKeys,
 };
-use crate::dml::update_delete::{
-    point_program::has_one_form,
-    taken_row::{may_take_by_key, tombstone_by_key},
+use crate::dml::{
+    change::TableChange,
+    update_delete::{
+        point_program::has_one_form,
+        taken_row::{KeyedChunk, RowTaking},
+    },
 };
 
 impl Keyed<'_> {
-    /// Deletes the rows that these replace, and returns them and perhaps others, with their chunk; `None` if it has written nothing.
+    /// Deletes the rows that these replace, and returns them with their chunk; `None` if it has written nothing.
     pub(super) async fn try_take_existing(
         &self,
         keys: &TableKeys<'_>,
@@ -42,51 +45,77 @@ impl Keyed<'_> {
         let has_condition = has_condition(&update.clause);
         if !writer.is_in_block()
             || needs_old_rows
-            || !key.primary
             || (has_condition && update.clause.query.relation.any(&mut is_volatile_call))
             || (has_condition && update.compiled.is_none())
-            || !columns.all(|column| has_one_form(column.column_type))
             || !(1..=OPTIMISTIC_ROWS_MAX).contains(&rows.num_rows())
             || self.bulk.is_some()
             || may_have_new_key(frame, table)
-            || keys.lookups().is_none()
             || (assigns_key && !writer.may_assume_same_keys(table))
-            || !may_take_by_key(table, writer)
         {
             return Ok(None);
         }
-        let values = rows.project(&positions)?;
         let role = if assigns_key { TombstoneRole::Change } else { TombstoneRole::NoKeyChange };
-        let tombstone = tombstone_by_key(frame, table, values.columns(), role);
-        let Some(tombstone) = tombstone.await? else { return Ok(None) };
-        if !writer.lacks_places(table, std::slice::from_ref(&tombstone)) {
+        let lookups = keys.lookups();
+        let lookup = lookups.as_ref().and_then(|own| own.by_key.get(update.key)?.as_ref());
+        let Some((lookup, keyed)) = lookup.zip(KeyedChunk::of(frame, table, role)) else {
             return Ok(None);
-        }
-        let wanted = keys.values_of(key, rows)?;
+        };
+        let (wanted, elements) = (keys.values_of(key, rows)?, keys.elements_of(key, rows)?.values);
         // After an error, the search for the keys meets it again.
         let find_all = async {
             let committed = frame.ctx.with_written_rows(None, Arc::clone(&frame.snapshot.image));
-            let found = look_up_keys(&committed, keys, rows).await.ok()??;
+            let found = plain(table, &lookup.take_listed(&elements, &committed).await?).ok()?;
             let present: HashMap<_, u32> =
                 keys.values_of(key, &found).ok()?.into_iter().zip(0..).collect();
-            let partners: Vec<u32> =
-                wanted.iter().map(|value| present.get(value).copied()).collect::<Option<_>>()?;
-            let Some(query) = update.compiled.as_ref().filter(|_| has_condition) else {
-                return Some(found);
-            };
+            let partner =
+                |value: &Option<_>| present.get(value).copied().filter(|_| value.is_some());
+            let partners: Vec<u32> = wanted.iter().map(partner).collect::<Option<_>>()?;
             let old = take_record_batch(&found, &UInt32Array::from(partners)).ok()?;
+            let Some(query) = update.compiled.as_ref().filter(|_| has_condition) else {
+                return Some(old);
+            };
             let passed = query
                 .run(&conflicts(&old, rows).ok()?, &frame.execution(self.values))
                 .await
                 .ok()?;
             (passed.iter().map(RecordBatch::num_rows).sum::<usize>() == rows.num_rows())
-                .then_some(found)
+                .then_some(old)
         };
-        let mut found = None;
-        let all_exist = async { found.insert(find_all.await).is_some() };
-        let is_taken =
-            writer.try_take_row(table, &tombstone, all_exist.boxed(), frame.deadline).await?;
-        Ok(found.flatten().filter(|_| is_taken).map(|found| (found, tombstone.0.id)))
+        if key.primary && columns.all(|column| has_one_form(column.column_type)) {
+            return self.take_named(writer, &keyed, rows, find_all.boxed()).await;
+        }
+        // A lookup by several lists also finds their other combinations.
+        if elements.len() > 1 && rows.num_rows() > 1 {
+            return Ok(None);
+        }
+        let change = &TableChange::new(frame, Arc::clone(table), self.values);
+        let taking = RowTaking { change, role, search: None, first: None };
+        let Some(keyed) = taking.admit(writer) else { return Ok(None) };
+        let reading = find_all.map(|old| Ok((old.clone(), old))).boxed();
+        let (old, held) = Box::pin(taking.take_found(writer, keyed, reading)).await?;
+        Ok(old.zip(held.map(|own| own.chunk)))
+    }
+
+    /// Takes the rows with the primary keys of new ones, if the read finds all of them.
+    async fn take_named(
+        &self,
+        writer: &mut Writer,
+        keyed: &KeyedChunk<'_>,
+        rows: &RecordBatch,
+        find_all: BoxFuture<'_, Option<RecordBatch>>,
+    ) -> Result<Option<(RecordBatch, ChunkId)>, Error> {
+        let Self { frame, table, .. } = *self;
+        if writer.may_take_rows(table, WriteAssumption::FreeRow)
+            && let Some(tombstone) = keyed.with_keys(&keyed.tombstone.keys_of(rows)?)?
+            && writer.lacks_places(table, std::slice::from_ref(&tombstone))
+        {
+            let mut found = None;
+            let all_exist = async { found.insert(find_all.await).is_some() };
+            if writer.try_take_row(table, &tombstone, all_exist.boxed(), frame.deadline).await? {
+                return Ok(found.flatten().map(|found| (found, tombstone.0.id)));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -7,13 +7,14 @@ use arrow::{
     row::{RowConverter, SortField},
 };
 use datafusion::logical_expr::{Expr, ident};
+use hypertide_distributed::value_hashes::value_hashes;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::table_lookup::{TableLookup, comparable};
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::Error;
 use hypertide_sql::{functions::call::comparison_keys, pg_types::pg_type::PgType};
 use hypertide_system_catalog::row_expression::KeyTexts;
-use hypertide_write::{row_places::KeyPlaces, split_by_chunk::value_hashes};
+use hypertide_write::row_places::KeyPlaces;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::session::{

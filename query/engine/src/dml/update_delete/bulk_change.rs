@@ -50,9 +50,12 @@ use super::{
     row_hashes::RowHasher,
     tombstones,
 };
-use crate::dml::{
-    change::TableChange,
-    unique_keys::{check_free, free_places},
+use crate::{
+    dml::{
+        change::TableChange,
+        unique_keys::{check_free, free_places},
+    },
+    session::Frame,
 };
 
 /// Greatest memory of a statement's lists, in bytes and as a share of the node's memory.
@@ -146,8 +149,13 @@ impl<'a> BulkChange<'a> {
         checks_keys: bool,
     ) -> Result<(), Error> {
         let TableChange { frame, ref table, deadline, .. } = *self.change;
+        // The query may have left out buffered rows that do not match. The delete of a range takes them, too.
+        let whole = match table.hypertable() {
+            None => &Box::pin(frame.with_writes_of(writer)).await?,
+            Some(_) => frame,
+        };
         for deletes in self.send_tombstones(writer).await? {
-            self.write_unchanged(writer, deletes).await?;
+            self.write_unchanged(whole, writer, deletes).await?;
         }
         let mut new = self.new.joined();
         while let Some(rows) = new.try_next().await? {
@@ -195,14 +203,15 @@ impl<'a> BulkChange<'a> {
     /// Writes the rows of a deleted range again that the statement does not change.
     async fn write_unchanged(
         &self,
+        frame: &Frame,
         writer: &mut Writer,
         deletes: ChunkDeletes,
     ) -> Result<(), Error> {
-        let TableChange { frame, ref table, deadline, .. } = *self.change;
+        let TableChange { ref table, deadline, .. } = *self.change;
         let count = deletes.rows.count();
         let of_whole = RowHasher::new(self.by.clone());
         let of_spooled = of_whole.at(positions_in(&self.spooled, &self.by));
-        let all = of_whole.partition(frame, self.read_range(&deletes).await?, count).await?;
+        let all = of_whole.partition(frame, self.read_range(frame, &deletes).await?, count).await?;
         let changed = of_spooled.partition(frame, deletes.rows.joined(), count).await?;
         for (mut all, changed) in all.into_iter().zip(changed) {
             let changed = of_spooled.collect(changed).await?;
@@ -216,9 +225,9 @@ impl<'a> BulkChange<'a> {
         Ok(())
     }
 
-    /// Reads the rows that [`ChunkDeletes::predicate`] deletes, as the statement sees them.
-    async fn read_range(&self, deletes: &ChunkDeletes) -> Result<RowStream, Error> {
-        let TableChange { frame, table, .. } = self.change;
+    /// Reads the rows that [`ChunkDeletes::predicate`] deletes, as a frame sees them.
+    async fn read_range(&self, frame: &Frame, deletes: &ChunkDeletes) -> Result<RowStream, Error> {
+        let table = &self.change.table;
         let chunk = ChosenChunks::definition_of_chunk(table, &table.schema, &deletes.chunk);
         let name = TableReference::bare(table.name.as_str());
         let mut plan = LogicalPlanBuilder::scan(name, Arc::clone(&chunk.source), None)?;

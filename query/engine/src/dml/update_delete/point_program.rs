@@ -6,11 +6,9 @@ use arrow::{
     datatypes::DataType,
 };
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::{Catalog, Table};
+use hypertide_meta::catalog::Table;
 use hypertide_planner::{
-    catalog_function::slot::is_routine_call,
     compiled_expression::{CompiledExpression, CompiledQuery, ExecutionValues},
-    row_condition::CompiledCondition,
     row_program::fixed_value,
 };
 use hypertide_proto::schema::ColumnType;
@@ -18,21 +16,19 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
         statement::{Action, BoundChange},
-        tree::{Relation, Scalar, ScalarKind},
+        tree::{Relation, Scalar},
     },
     functions::{call::key_kernel, io::relabeled},
     pg_types::pg_type::PgType,
 };
-use hypertide_system_catalog::user_types::types_of_table;
 use hypertide_write::row_checks::check_rows;
 
-use super::new_versions;
+use super::{new_versions, row_search::filtered_scan};
 use crate::{
     dml::unique_keys,
-    routines::effects::name_reach::may_name_objects,
     session::{
         Frame,
-        point_changes::{FurtherCondition, PointPlan, PointProgram, RowKey},
+        point_changes::{PointPlan, PointProgram},
         write_needs::WriteNeeds,
     },
     triggers::PlannedEvents,
@@ -56,66 +52,48 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         unique_keys: _,
         foreign_keys: _,
     } = WriteNeeds::of(table);
-    let mut reads_rows =
-        |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_)) || is_routine_call(part);
     if matching.counts_identical || (policies && frame.rights.row_security(table).is_some()) {
         return None;
     }
-    let (events, catalog) = (PlannedEvents::of(&change.action), &frame.snapshot.image.catalog);
+    let events = PlannedEvents::of(&change.action);
     let query = matching.rows(&Vec::from_iter(0..table.columns.columns.len()));
-    let key = compile_key(frame, table, &query.relation)?;
+    let compile_value =
+        |value| CompiledExpression::new(value, None, frame.text_style(), &frame.ctx).ok()?;
+    let key = named_key(table, &query.relation)?.into_iter().map(compile_value);
+    let key = key.collect::<Option<_>>()?;
     let is_plain =
         change.returning.is_none() && !row_rules && !concerns_keys && !events.may_fire(table);
-    let returned = change.returning.as_ref().map(|own| &own.query);
     Some(PointProgram {
         key,
         plain_query: is_plain
             .then(|| CompiledQuery::new(&query, frame.text_style(), &frame.ctx).ok()?)
             .flatten(),
         assigned,
-        may_read_rows: returned
-            .into_iter()
-            .chain([&query])
-            .any(|own| own.relation.any(&mut reads_rows))
-            || events.may_read(catalog, table)
-            || rules_may_read(catalog, table),
     })
 }
 
-/// Compiles the key by which a relation filters an ordinary table; `None` if it has another form.
-pub(crate) fn compile_key(frame: &Frame, table: &Table, relation: &Relation) -> Option<RowKey> {
-    let (input, conditions) = match relation {
-        Relation::Map { input, .. } => return compile_key(frame, table, input),
-        Relation::Filter { input, conditions } => (input.as_ref(), conditions),
-        _ => return None,
-    };
-    let Relation::Table(scan) = input else { return None };
+/// Returns the primary key by which a relation filters an ordinary table; `None` if it has another form.
+pub(super) fn named_key<'a>(table: &Table, relation: &'a Relation) -> Option<Vec<&'a Scalar>> {
+    let (scan, conditions) = filtered_scan(relation)?;
     let positions = key_positions(table);
     if positions.is_empty() || table.hypertable().is_some() {
         return None;
     }
     let values = positions.iter().map(|at| {
         let (column, _) = scan.columns.iter().find(|(_, own)| own == at)?;
-        let value = fixed_value(conditions, *column)?;
-        CompiledExpression::new(value, None, frame.text_style(), &frame.ctx).ok()?
+        fixed_value(conditions, *column)
     });
-    let values = values.collect::<Option<_>>()?;
-    let further = match conditions.iter().flat_map(Scalar::conjuncts).count() == positions.len() {
-        true => FurtherCondition::None,
-        false => CompiledCondition::new(conditions, scan, frame.text_style(), &frame.ctx)
-            .map_or(FurtherCondition::ForAccessNode, FurtherCondition::ForDataNode),
-    };
-    Some(RowKey { values, further })
+    values.collect()
 }
 
 /// Returns the row that a statement changes, in the types of the table; `None` if other values may be equal to these.
 pub(crate) async fn compute_key(
     table: &Table,
-    named: &RowKey,
+    named: &[CompiledExpression],
     execution: &ExecutionValues<'_>,
 ) -> Option<Vec<ScalarValue>> {
-    let mut key = Vec::with_capacity(named.values.len());
-    for (at, value) in key_positions(table).into_iter().zip(&named.values) {
+    let mut key = Vec::with_capacity(named.len());
+    for (at, value) in key_positions(table).into_iter().zip(named) {
         let column_type =
             table.columns.columns.get(at).expect("it is a column's position").column_type;
         let own = column_type.to_arrow();
@@ -146,14 +124,6 @@ fn convert_numbers(values: &ArrayRef, data_type: &DataType) -> Option<ArrayRef> 
     } else {
         cast(values, data_type).ok()
     }
-}
-
-/// Returns true if a check, a generated column or a domain of a table may call a routine.
-fn rules_may_read(catalog: &Catalog, table: &Table) -> bool {
-    let owners = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
-    let mut texts = owners.flat_map(|id| catalog.stored_texts(id));
-    table.columns.has_row_expressions()
-        && texts.any(|stored| may_name_objects(catalog, &stored.content.text))
 }
 
 fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {

@@ -18,7 +18,7 @@ pub(super) struct RowReplacement<'a> {
     new: Vec<RecordBatch>,
     /// Takes the old and the new rows instead.
     bulk: Option<Box<BulkChange<'a>>>,
-    /// The chunk of the only old row, if the writer has [deleted it already](super::taken_row).
+    /// The chunk of the old rows, if the writer has [deleted them already](super::taken_row).
     pub(super) taken_from: Option<ChunkId>,
     pub(super) changed: ChangedRows,
 }

@@ -1,159 +1,207 @@
-//! Changes and locks of one row by its primary key, which in a block [reserve](Writer::try_take_row) it while they read it.
+//! Changes and locks of a few rows of an ordinary table, which in a block reserve them while they read them.
 //!
-//! - The statement must not hold a row that it spares. So the replica that reads the row also tests any further condition.
+//! - The first replica [makes](Writer::ask_for_found_rows) the tombstone of the rows that it finds.
+//! - The statement must not hold a row that it spares. So that replica also tests any further condition.
 //! - Only the primary key is reserved. That excludes all others who want the row, since they reserve at least this key. Whoever
 //!   inserts another of its unique keys finds the row and waits for it. So these keys stay taken until a DELETE has committed.
 
-use std::sync::Arc;
-
 use arrow::{
-    array::{ArrayRef, RecordBatch, new_null_array},
-    datatypes::Schema,
+    array::{ArrayRef, BooleanArray, RecordBatch},
+    compute::{concat_batches, filter_record_batch},
 };
-use datafusion::common::ScalarValue;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use hypertide_distributed::lookup::keyed_rows::{
+    FirstRows, KeyedTombstone, OPTIMISTIC_ROWS_MAX, RowSelection,
+};
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::{ids::ChunkId, schema::Column};
 use hypertide_runtime::Error;
-use hypertide_storage::{Tombstone, TombstoneRole};
+use hypertide_storage::{PlaceScope, Tombstone, TombstoneRole};
 use hypertide_write::{
-    row_places::place_columns,
-    writer::{ConditionalRead, Writer},
+    refusal_backoff::WriteAssumption,
+    row_places::{PlaceRule, fingerprint_of},
+    writer::{RowQuery, Writer},
 };
 
 use super::{
-    matched_rows::{Matched, MatchedStream, Reading},
-    point_program::{compute_key, key_positions},
-    tombstones,
+    matched_rows::{MatchedStream, Reading},
+    point_program::key_positions,
+    tombstones::place_rule,
 };
 use crate::{
     dml::{change::TableChange, unique_keys::sets_key},
-    session::{
-        Frame,
-        point_changes::{FurtherCondition, RowKey},
-    },
+    session::{Frame, statement_cache::changes::RowSearch},
 };
 
+/// The running query of a change or lock. Unless its rows are none or many, they come beside its result, with at least the columns of
+/// the primary key under their names.
+pub(crate) type RowReading<'a, T> = BoxFuture<'a, Result<(T, Option<RecordBatch>), Error>>;
+
+/// The way in which a statement takes its rows.
+pub(crate) struct RowTaking<'a> {
+    pub(crate) change: &'a TableChange<'a>,
+    pub(crate) role: TombstoneRole,
+    /// `None` for the keys of an upsert. Their query reads only committed rows, so it must not take any that the transaction has changed.
+    pub(crate) search: Option<&'a RowSearch>,
+    pub(crate) first: Option<FirstRows>,
+}
+
+/// The rows that the writer holds after their query.
+pub(crate) struct HeldRows {
+    pub(crate) chunk: ChunkId,
+    /// For SKIP LOCKED, those that the replica has chosen; `None` for all.
+    pub(crate) chosen: Option<BooleanArray>,
+}
+
+/// The only chunk of an ordinary table, with the form of the tombstones that take its rows by their primary key.
+pub(crate) struct KeyedChunk<'a> {
+    pub(crate) chunk: &'a Chunk,
+    pub(crate) tombstone: KeyedTombstone,
+}
+
 impl Reading<'_> {
-    /// Reads each matching row once. If the writer has already deleted the only one, also returns its chunk.
+    /// Reads each matching row once. If the writer has already deleted them, also returns their chunk.
     pub(super) async fn take_rows(
         &self,
         writer: &mut Writer,
     ) -> Result<(MatchedStream, Option<ChunkId>), Error> {
-        let point = self.change.programs.and_then(|own| own.point.as_deref());
-        let Some(point) = point.filter(|_| writer.is_in_block() && self.change.computed.is_none())
-        else {
-            return Ok((self.rows().await?, None));
+        let change = self.change;
+        let search = change.programs.and_then(|own| own.search.as_deref());
+        // With a new key, the statement would hold its rows while it waits for the stronger lock.
+        let keeps_keys = |own: &RowSearch| {
+            !sets_key(&change.table, &self.matching.assigned)
+                || (own.names_key && writer.may_assume_same_keys(&change.table))
         };
-        let table = &self.change.table;
-        if sets_key(table, &self.matching.assigned) && !writer.may_assume_same_keys(table) {
+        if !writer.is_in_block()
+            || change.computed.is_some()
+            || change.is_changed_already
+            || !search.is_some_and(keeps_keys)
+        {
             return Ok((self.rows().await?, None));
         }
-        let role = if point.assigned.is_some() {
-            TombstoneRole::NoKeyChange
-        } else {
-            TombstoneRole::Change
-        };
         let reading = async {
-            let batches: Vec<RecordBatch> = self.rows().await?.rows.try_collect().await?;
-            Ok((batches.iter().map(RecordBatch::num_rows).sum(), batches))
+            let matched = self.rows().await?;
+            if matched.is_bulk {
+                return Ok((matched, None));
+            }
+            let batches: Vec<RecordBatch> = matched.rows.try_collect().await?;
+            let are_few =
+                batches.iter().map(RecordBatch::num_rows).sum::<usize>() <= OPTIMISTIC_ROWS_MAX;
+            let few = batches
+                .first()
+                .filter(|_| are_few)
+                .map(|own| concat_batches(own.schema_ref(), &batches));
+            let rows = stream::iter(batches).map(Ok).boxed();
+            Ok((MatchedStream { rows, is_bulk: false }, few.transpose()?))
         };
-        let (batches, taken_from) =
-            Box::pin(read_and_take(self.change, writer, &point.key, role, reading)).await?;
-        let rows = stream::iter(batches).map(Ok).boxed();
-        Ok((MatchedStream { rows, is_bulk: false }, taken_from))
+        let role = if self.matching.assigned.is_empty() {
+            TombstoneRole::Change
+        } else {
+            TombstoneRole::NoKeyChange
+        };
+        let taking = RowTaking { change, role, search, first: None };
+        let (matched, held) = Box::pin(taking.read_and_take(writer, reading.boxed())).await?;
+        Ok((matched, held.map(|own| own.chunk)))
     }
 }
 
-/// Awaits the rows with a key, which come with their number. If there is one and the writer now holds it in this role, also returns
-/// its chunk.
-pub(crate) async fn read_and_take<T: Send>(
-    change: &TableChange<'_>,
-    writer: &mut Writer,
-    key: &RowKey,
-    role: TombstoneRole,
-    reading: impl Future<Output = Result<(usize, T), Error>> + Send,
-) -> Result<(T, Option<ChunkId>), Error> {
-    let Some(tombstone) = predict_tombstone(change, writer, key, role).await? else {
-        return Ok((reading.await?.1, None));
-    };
-    let mut read = None;
-    let exists = async { matches!(read.insert(reading.await), Ok((1, _))) };
-    let TableChange { frame, table, values, deadline, .. } = change;
-    let is_taken = if let FurtherCondition::ForDataNode(condition) = &key.further {
-        let read = ConditionalRead {
-            condition: condition.with_values(&frame.execution(values))?,
-            carrier: &frame.ctx.statement().attempt.reservation,
-            passes: exists.boxed(),
-        };
-        Box::pin(writer.try_take_row_if(table, &tombstone, read, *deadline)).await?
-    } else {
-        writer.try_take_row(table, &tombstone, exists.boxed(), *deadline).await?
-    };
-    let (_, rows) = read.expect("the writer has awaited the rows")?;
-    Ok((rows, is_taken.then_some(tombstone.0.id)))
-}
-
-/// Returns the tombstone that the statement needs if its row exists; `None` unless the key alone gives it.
-async fn predict_tombstone(
-    change: &TableChange<'_>,
-    writer: &Writer,
-    key: &RowKey,
-    role: TombstoneRole,
-) -> Result<Option<(Chunk, Tombstone)>, Error> {
-    let TableChange { frame, table, values, is_changed_already, .. } = change;
-    let may_want_row = match key.further {
-        FurtherCondition::None => true,
-        FurtherCondition::ForDataNode(_) => writer.may_assume_passing_row(table),
-        FurtherCondition::ForAccessNode => false,
-    };
-    if !may_want_row || *is_changed_already || !may_take_by_key(table, writer) {
-        return Ok(None);
+impl<'a> RowTaking<'a> {
+    /// Awaits the result of the query, and tries to take its rows meanwhile.
+    pub(crate) async fn read_and_take<T: Send>(
+        self,
+        writer: &mut Writer,
+        reading: RowReading<'_, T>,
+    ) -> Result<(T, Option<HeldRows>), Error> {
+        match self.admit(writer) {
+            Some(keyed) => Box::pin(self.take_found(writer, keyed, reading)).await,
+            None => Ok((reading.await?.0, None)),
+        }
     }
-    let Some(key) = compute_key(table, key, &frame.execution(values)).await else {
-        return Ok(None);
-    };
-    let key: Vec<_> = key.iter().map(ScalarValue::to_array).collect::<Result<_, _>>()?;
-    tombstone_by_key(frame, table, &key, role).await
-}
 
-/// Counts a write, and returns true if it may reserve rows by their primary key alone.
-pub(crate) fn may_take_by_key(table: &Table, writer: &Writer) -> bool {
-    !table.columns.keys.iter().any(|own| own.nulls_not_distinct)
-        && writer.may_assume_free_row(table)
-}
+    /// Counts the statement, and returns its chunk if the writer lets a replica find the rows.
+    pub(crate) fn admit(&self, writer: &Writer) -> Option<KeyedChunk<'a>> {
+        let TableChange { frame, table, .. } = self.change;
+        KeyedChunk::of(frame, table, self.role).filter(|own| {
+            writer.can_ask_for_rows(own.chunk) && writer.may_take_rows(table, self.assumption())
+        })
+    }
 
-/// Returns the tombstone for the rows with these values in the columns of the primary key; `None` if they need several.
-pub(crate) async fn tombstone_by_key(
-    frame: &Frame,
-    table: &Arc<Table>,
-    key: &[ArrayRef],
-    role: TombstoneRole,
-) -> Result<Option<(Chunk, Tombstone)>, Error> {
-    let (mut by, mut columns) = (key_positions(table), place_columns(table));
-    let count = key.first().map_or(0, |values| values.len());
-    columns.sort_unstable();
-    columns.dedup();
-    // A key with NULL is no place.
-    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
-    for at in &columns {
-        let field = table.columns.columns.get(*at).expect("it is a column's position").to_field();
-        arrays.push(match by.iter().zip(key).find(|(own, _)| *own == at) {
-            Some((_, values)) => Arc::clone(values),
-            None => new_null_array(field.data_type(), count),
+    fn assumption(&self) -> WriteAssumption {
+        match self.search.is_some_and(|own| own.names_key) {
+            true => WriteAssumption::FreeRow,
+            false => WriteAssumption::FoundRows,
+        }
+    }
+
+    /// Like [`Self::read_and_take`], for a statement that was [admitted](Self::admit).
+    pub(crate) async fn take_found<T: Send>(
+        self,
+        writer: &mut Writer,
+        KeyedChunk { chunk, tombstone }: KeyedChunk<'_>,
+        reading: RowReading<'_, T>,
+    ) -> Result<(T, Option<HeldRows>), Error> {
+        let TableChange { frame, table, values, deadline, .. } = self.change;
+        let condition =
+            self.search.filter(|own| !own.is_exact).and_then(|own| own.condition.as_ref());
+        let condition =
+            condition.map(|own| own.with_values(&frame.execution(values))).transpose()?;
+        let assumption = self.assumption();
+        let selection = RowSelection { tombstone, first: self.first };
+        let carrier = &frame.ctx.statement().attempt.reservation;
+        let query = RowQuery { condition, selection: &selection, assumption, carrier };
+        let mut replica = writer.ask_for_found_rows(table, chunk.clone(), query, *deadline).await?;
+        let read = reading.await;
+        // A plan has read the rows if the reservation is still there.
+        drop(carrier.take_for(table.id));
+        let skipping = selection.first.as_ref().filter(|first| first.skips_held);
+        let (mut tombstone, mut chosen) = (None, None);
+        let result = read.and_then(|(result, rows)| {
+            let Some((mut rows, places)) = rows.zip(replica.chosen_places()) else {
+                return Ok(result);
+            };
+            let keyed = &selection.tombstone;
+            if let Some(first) = skipping.filter(|first| rows.num_rows() > first.count) {
+                let all = keyed.places_of(&keyed.keys_of(&rows)?)?;
+                let mask =
+                    all.iter().map(|place| Some(places.binary_search(place).is_ok())).collect();
+                rows = filter_record_batch(&rows, chosen.insert(mask))?;
+                if rows.num_rows() != first.count {
+                    return Ok(result);
+                }
+            }
+            tombstone = keyed.with_keys(&keyed.keys_of(&rows)?)?;
+            Ok(result)
         });
-        fields.push(field.with_nullable(true));
+        tombstone.take_if(|own| {
+            self.search.is_none() && !writer.lacks_places(table, &[(chunk.clone(), own.clone())])
+        });
+        let is_taken = writer.keep_found_rows(table, replica, tombstone, *deadline).await?;
+        if skipping.is_some() && !is_taken {
+            // Others would skip both these rows and those that it claims next.
+            writer.await_releases().await;
+        }
+        Ok((result?, is_taken.then_some(HeldRows { chunk: chunk.id, chosen })))
     }
-    by.sort_unstable();
-    let batches = vec![RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?];
-    let mut all = tombstones::taking(frame, table, &Matched { batches, columns, by }).await?;
-    let Some((chunk, taking)) = all.pop().filter(|_| all.is_empty()) else { return Ok(None) };
-    let tombstone = match role {
-        TombstoneRole::Lock(_) => Tombstone {
-            scope: taking.scope,
-            ..Tombstone::reserving(taking.snapshot, taking.touched)
-        },
-        _ => taking,
-    };
-    Ok(Some((chunk, Tombstone { role, ..tombstone })))
+}
+
+impl<'a> KeyedChunk<'a> {
+    /// Returns `None` if the table has no primary key, no chunk or several, or if its places follow another rule.
+    pub(crate) fn of(frame: &'a Frame, table: &Table, role: TombstoneRole) -> Option<Self> {
+        let mut chunks = frame.snapshot.image.catalog.chunks_of(table.id);
+        let chunk = chunks.next().filter(|_| chunks.next().is_none())?;
+        let column = |at| Some((at, Column::clone(table.columns.columns.get(at)?)));
+        let tombstone = KeyedTombstone {
+            key: key_positions(table).into_iter().map(column).collect::<Option<_>>()?,
+            snapshot: frame.snapshot.csn,
+            scope: PlaceScope { rule: fingerprint_of(table), ..PlaceScope::UNBOUNDED },
+            role,
+        };
+        (!tombstone.key.is_empty() && place_rule(frame, table) == PlaceRule::Rows)
+            .then_some(Self { chunk, tombstone })
+    }
+
+    /// Returns the tombstone for the rows with these values in the columns of the key; `None` if they are too large.
+    pub(crate) fn with_keys(&self, keys: &[ArrayRef]) -> Result<Option<(Chunk, Tombstone)>, Error> {
+        Ok(self.tombstone.with_keys(keys)?.map(|own| (self.chunk.clone(), own)))
+    }
 }

@@ -5,8 +5,10 @@
 
 use std::sync::{Arc, Mutex};
 
+use hypertide_distributed::lookup::keyed_rows::ColumnOrder;
 use hypertide_planner::{
-    compiled_expression::CompiledQuery, query_task::on_query_threads, row_program::RowProgram,
+    compiled_expression::CompiledQuery, query_task::on_query_threads,
+    row_condition::CompiledCondition, row_program::RowProgram,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{binder::statement::BoundStatement, pg_types::pg_type::PgType};
@@ -14,11 +16,7 @@ use sqlparser::ast::Statement as Ast;
 
 use super::{StatementForm, StatementHit, StatementKind, shapes::StatementShapes};
 use crate::session::{
-    Frame,
-    frame::CatalogUse,
-    plan_query::bind_change,
-    point_changes::{PointProgram, RowKey},
-    routines::lock,
+    Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram, routines::lock,
 };
 
 /// Greatest number of idle instances of a statement.
@@ -49,8 +47,22 @@ pub(crate) struct PartPrograms {
     pub(crate) update: Option<Arc<CompiledQuery>>,
     pub(crate) returning: Option<RowProgram>,
     pub(crate) point: Option<Arc<PointProgram>>,
-    /// The key of the only row that it locks.
-    pub(crate) locked_key: Option<RowKey>,
+    /// True if its expressions, rules and triggers read no other rows than those that the statement changes or locks.
+    pub(crate) reads_only_matches: bool,
+    pub(crate) search: Option<Arc<RowSearch>>,
+}
+
+/// The way in which a lookup finds the rows that a part changes or locks, in an ordinary table with a primary key.
+#[derive(Debug)]
+pub(crate) struct RowSearch {
+    /// The whole condition; `None` if there is none, or if a data node cannot test it.
+    pub(crate) condition: Option<CompiledCondition>,
+    /// True if the lookup of the source finds no other rows.
+    pub(crate) is_exact: bool,
+    /// True if the condition gives each column of the primary key one value.
+    pub(crate) names_key: bool,
+    /// The order of a locking query; `None` if it has expressions.
+    pub(crate) order: Option<Vec<ColumnOrder>>,
 }
 
 impl StatementHit {

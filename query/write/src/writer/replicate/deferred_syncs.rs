@@ -21,6 +21,8 @@ use crate::writer::{Share, Writer};
 const DEFERRED_BYTES_MAX: usize = 256 << 10;
 /// Time in which no data node restarts, and after which it has written deferred parts by itself. Only reads of own rows rely on it.
 const RESTART_TIME_MIN: Duration = Duration::from_millis(100);
+/// Time after which a block looks whether the first replica has restarted. That one vouches for nobody much longer.
+const BOOT_CHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// The syncs that a transaction has left to its commit.
 #[derive(Debug, Default)]
@@ -55,7 +57,13 @@ impl Writer {
     }
 
     /// Notes a reply, before the parts that it acknowledges.
-    pub(super) fn note_sync(&mut self, rid: Rid, sync: SyncRequest, boot: u64, has_parts: bool) {
+    pub(in crate::writer) fn note_sync(
+        &mut self,
+        rid: Rid,
+        sync: SyncRequest,
+        boot: u64,
+        has_parts: bool,
+    ) {
         match has_parts && sync == SyncRequest::Deferred {
             true => self.syncs.accepted_at.insert(rid, Instant::now()),
             false => self.syncs.accepted_at.remove(&rid),
@@ -66,13 +74,16 @@ impl Writer {
         }
     }
 
-    /// Returns true if a replica needs a request even without parts: to sync for the commit, or to show its boot because no other
-    /// replica could answer a read.
+    /// Returns true if a replica needs a request even without parts: to sync for the commit, or to show its boot. A restart of
+    /// the only replica would fail a read, and the first one must not grant the rows of a lost reservation.
     pub(in crate::writer) fn is_sync_due(&self, share: &Share, rid: Rid) -> bool {
-        let may_have_restarted =
-            || self.syncs.accepted_at.get(&rid).is_some_and(|at| at.elapsed() > RESTART_TIME_MIN);
-        self.syncs.disks.contains(rid)
-            && (!self.syncs.is_deferring || (share.chunk.in_sync == [rid] && may_have_restarted()))
+        let is_older = |age| self.syncs.accepted_at.get(&rid).is_some_and(|at| at.elapsed() > age);
+        let must_show_boot = || match share.chunk.in_sync.as_slice() {
+            [only] => *only == rid && is_older(RESTART_TIME_MIN),
+            [first, ..] => *first == rid && share.keyed.is_some() && is_older(BOOT_CHECK_DELAY),
+            [] => false,
+        };
+        self.syncs.disks.contains(rid) && (!self.syncs.is_deferring || must_show_boot())
     }
 
     /// Returns the disks on which all parts of a share are durable.

@@ -16,6 +16,7 @@ use std::{
 
 use arrow::array::RecordBatch;
 use futures::future::join;
+use hypertide_distributed::lookup::keyed_rows::OPTIMISTIC_ROWS_MAX;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_runtime::Error;
 use hypertide_storage::Tombstone;
@@ -24,9 +25,6 @@ use crate::{
     refusal_backoff::WriteAssumption,
     writer::{Members, Writer, undo::BufferedMark},
 };
-
-/// Greatest number of rows that are reserved beside a read. For more, a second round costs less than the risk of a refusal.
-pub const OPTIMISTIC_ROWS_MAX: usize = 256;
 
 impl Writer {
     /// Counts a write of rows, and returns true if it may [assume](Self::try_new_keys) that their keys are new.

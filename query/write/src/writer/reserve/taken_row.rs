@@ -1,6 +1,6 @@
-//! An UPDATE, DELETE or lock of one row by its primary key within a block, in one round.
+//! An upsert of existing rows by their primary key within a block, in one round.
 //!
-//! The key alone gives the tombstone, so all replicas reserve the row while one of them reads it. The new version then waits in the
+//! The keys alone give the tombstone, so all replicas reserve the rows while one of them reads them. The new versions then wait in the
 //! [buffer](crate::writer::append_buffer), as the rows of an [INSERT](super::new_keys) do.
 
 use std::{slice, sync::Arc, time::Instant};
@@ -14,13 +14,13 @@ use hypertide_storage::Tombstone;
 use crate::{refusal_backoff::WriteAssumption, writer::Writer};
 
 impl Writer {
-    /// Counts a change or lock by key, and returns true if it may [assume](Self::try_take_row) that its row exists and is free.
-    pub fn may_assume_free_row(&self, table: &Table) -> bool {
+    /// Counts a change or lock, and returns true if it may take its rows beside their read, with this assumption.
+    pub fn may_take_rows(&self, table: &Table, assumption: WriteAssumption) -> bool {
         self.may_reserve_beside_read(table)
             && self.waits
             && self.lost_attempts().is_none()
             && !self.row_moves.watches(table)
-            && self.context.backoff.admit_write(table.id, WriteAssumption::FreeRow)
+            && self.context.backoff.admit_write(table.id, assumption)
     }
 
     /// Counts a change that assigns a unique key, and returns true if it may assume that the key keeps its value.
@@ -33,7 +33,7 @@ impl Writer {
         self.context.backoff.note_refusal(table.id, WriteAssumption::SameKeys);
     }
 
-    /// Deletes or locks a row that is not in the buffer, if it is free and `exists` at the snapshot of the tombstone. Otherwise returns false,
+    /// Deletes rows that are not in the buffer, if each is free and `exists` at the snapshot of the tombstone. Otherwise returns false,
     /// and has written nothing. The future is always awaited, unless this fails.
     pub async fn try_take_row(
         &mut self,
@@ -60,7 +60,7 @@ impl Writer {
         }
     }
 
-    /// Adds the new version of a row that was [taken](Self::try_take_row) from a chunk.
+    /// Adds the new version of a row that was taken from a chunk.
     pub async fn put_taken_row(
         &mut self,
         table: &Arc<Table>,

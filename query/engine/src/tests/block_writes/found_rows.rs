@@ -1,0 +1,276 @@
+//! Rows that a block takes in one round although it does not name their primary key.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::must;
+use crate::{Session, tests::cluster::Cluster};
+
+/// Creates the table `t` anew, with 600 rows. That also ends the backoff after a refusal.
+fn create(cluster: &Cluster, session: &mut Session) {
+    for sql in [
+        "DROP TABLE IF EXISTS t",
+        "CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, team int, n int)",
+        "CREATE INDEX ON t (team)",
+        "CREATE INDEX ON t (lower(mail))",
+        "INSERT INTO t SELECT n, 'M' || n, n / 3, 0 FROM generate_series(599, 0, -1) n",
+    ] {
+        must(cluster, session, sql);
+    }
+}
+
+fn count_taken(session: &Session) -> u64 {
+    session.block.writer().map_or(0, |writer| writer.footprint().rows_taken_by_lookups)
+}
+
+fn list_held(cluster: &Cluster) -> String {
+    let sql = "SELECT array_agg(id ORDER BY id) FROM t WHERE id NOT IN (SELECT id FROM t FOR UPDATE SKIP LOCKED)";
+    must(cluster, &mut cluster.session(), sql).lines().nth(1).unwrap().to_owned()
+}
+
+#[test]
+fn the_lookup_takes_exactly_the_rows_of_its_statement() {
+    let cluster = Cluster::start(3);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    for (sql, taken, held) in [
+        ("UPDATE t SET n = 1 WHERE mail = 'M7'", 1, "{7}"),
+        ("UPDATE t SET n = 1 WHERE lower(mail) = 'm7' RETURNING id", 1, "{7}"),
+        ("UPDATE t SET n = 1 WHERE id IN (9, 2, 9999)", 2, "{2,9}"),
+        ("UPDATE t SET n = 1 WHERE team = 2 AND (id = 6 OR mail LIKE '%8')", 2, "{6,8}"),
+        ("UPDATE t SET n = (SELECT id FROM t WHERE mail = 'M1') WHERE mail = 'M2'", 1, "{2}"),
+        ("DELETE FROM t WHERE team = (SELECT team FROM t WHERE id = 4)", 3, "{3,4,5}"),
+        (
+            "DELETE FROM t WHERE id = (SELECT id FROM t WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)",
+            2,
+            "{0}",
+        ),
+        ("SELECT n FROM t WHERE mail = 'M7' FOR UPDATE NOWAIT", 1, "{7}"),
+        (
+            "SELECT n FROM t WHERE team < 5 ORDER BY team DESC, id LIMIT 1 OFFSET 1 FOR SHARE",
+            2,
+            "{12,13}",
+        ),
+        (
+            "SELECT id AS job FROM t WHERE n = 0 ORDER BY team, job DESC LIMIT 2 FOR UPDATE SKIP LOCKED",
+            2,
+            "{1,2}",
+        ),
+        ("UPDATE t SET mail = 'new' WHERE mail = 'M7'", 0, "{7}"),
+        ("UPDATE t SET n = 1 WHERE id + n = 7", 1, "{7}"),
+        ("DELETE FROM t WHERE id = 7 OR lower(mail) = 'm9'", 2, "{7,9}"),
+        ("DELETE FROM t WHERE (team, id) IN ((2, 7), (3, 9), (3, 1))", 2, "{7,9}"),
+        ("SELECT FROM t WHERE id % 5 = 3 ORDER BY team DESC, id LIMIT 1 FOR UPDATE", 1, "{598}"),
+        // No replica can break the tie.
+        ("SELECT n FROM t WHERE team = 1 ORDER BY -id LIMIT 1 FOR UPDATE", 0, "{5}"),
+    ] {
+        must(&cluster, &mut session, "BEGIN");
+        must(&cluster, &mut session, sql);
+        assert_eq!((count_taken(&session), list_held(&cluster).as_str()), (taken, held), "{sql}");
+        must(&cluster, &mut session, "ROLLBACK");
+    }
+}
+
+#[test]
+fn replica_and_coordinator_make_the_same_part_for_any_primary_key() {
+    let cluster = Cluster::start(2);
+    let [mut session, mut other] = [0; 2].map(|_| cluster.session());
+    for (key_type, value) in [
+        ("numeric", "round(n, n % 3)"),
+        ("numeric(9, 2)", "n"),
+        ("float8", "-n::float8"),
+        ("uuid", "md5(n::text)::uuid"),
+        ("char(5)", "n"),
+        ("jsonb", "jsonb_build_object('n', n)"),
+        ("interval", "n * interval '1 day'"),
+        ("timestamptz", "to_timestamp(n)"),
+        ("bytea", "n::text::bytea"),
+        ("int[]", "ARRAY[n]"),
+    ] {
+        for sql in [
+            &format!(
+                "CREATE TABLE k (a {key_type}, b bool, tag int UNIQUE NULLS NOT DISTINCT, n int, PRIMARY KEY (b, a))"
+            ),
+            &format!("INSERT INTO k SELECT {value}, n > 0, n, 0 FROM generate_series(0, 5) n"),
+            "BEGIN",
+            "UPDATE k SET n = 1 WHERE tag < 3",
+            "DELETE FROM k WHERE tag = 4",
+        ] {
+            must(&cluster, &mut session, sql);
+            cluster.flush();
+        }
+        assert_eq!(count_taken(&session), 4, "{key_type}");
+        let free =
+            must(&cluster, &mut other, "SELECT tag FROM k ORDER BY 1 FOR UPDATE SKIP LOCKED");
+        assert_eq!(free, "tag\n3\n5\nSELECT 2\n", "{key_type}");
+        must(&cluster, &mut session, "COMMIT");
+        let sums = must(&cluster, &mut other, "SELECT count(*), sum(n) FROM k");
+        assert_eq!(sums, "count|sum\n5|3\nSELECT 1\n", "{key_type}");
+        must(&cluster, &mut session, "DROP TABLE k");
+    }
+}
+
+#[test]
+fn new_versions_stay_in_the_buffer_until_a_statement_matches_one() {
+    let cluster = Cluster::start(2);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    must(&cluster, &mut session, "BEGIN");
+    for team in 0..10 {
+        must(&cluster, &mut session, &format!("SELECT mail FROM t WHERE team = {team} FOR UPDATE"));
+        must(&cluster, &mut session, &format!("UPDATE t SET team = -1 WHERE team = {team}"));
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().shares, [(20, 0)]);
+    assert_eq!(must(&cluster, &mut session, "UPDATE t SET n = 1 WHERE team = -1"), "UPDATE 30\n");
+    for sql in [
+        "SELECT n FROM t WHERE id = 0 FOR UPDATE",
+        "SELECT 1 AS n FROM t WHERE team = 99 LIMIT (SELECT n FROM t WHERE id = 0) FOR UPDATE",
+        "SELECT (SELECT n FROM t WHERE id = 0) FROM t WHERE id = 99 FOR UPDATE",
+        "SELECT t.n FROM (SELECT id FROM t WHERE id = 99 FOR UPDATE) held JOIN t ON t.id = held.id - 99",
+    ] {
+        must(&cluster, &mut session, "UPDATE t SET n = 1 WHERE mail = 'M0'");
+        assert_eq!(must(&cluster, &mut session, sql), "n\n1\nSELECT 1\n", "{sql}");
+    }
+    must(&cluster, &mut session, "COMMIT");
+    assert_eq!(
+        must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t"),
+        "count|sum\n600|30\nSELECT 1\n"
+    );
+}
+
+#[test]
+fn a_bulk_change_keeps_the_buffered_rows_that_it_does_not_match() {
+    let mut cluster = Cluster::start(1);
+    Arc::make_mut(&mut cluster.engine).config.memory_bytes = 32 << 10;
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    for sql in [
+        "BEGIN",
+        "UPDATE t SET n = 1000 WHERE mail = 'M0'",
+        "INSERT INTO t VALUES (-1, 'new', 0, 1000)",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    assert_eq!(session.block.writer().unwrap().footprint().shares, [(2, 0)]);
+    must(&cluster, &mut session, "UPDATE t SET n = 1 WHERE id >= 100 AND id % 5 > 0");
+    must(&cluster, &mut session, "COMMIT");
+    assert_eq!(
+        must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t"),
+        "count|sum\n601|2400\nSELECT 1\n"
+    );
+}
+
+#[test]
+fn a_statement_that_fails_or_is_undone_frees_its_rows() {
+    let cluster = Cluster::start(3);
+    let [mut session, mut holder] = [0; 2].map(|_| cluster.session());
+    must(&cluster, &mut session, "SET lock_timeout = 50");
+    for (sql, answer) in [
+        ("UPDATE t SET n = 1 WHERE team = 1", "UPDATE 3"),
+        ("UPDATE t SET n = 1 / (id - 4) WHERE team = 1", "22012"),
+        ("UPDATE t SET n = 1 WHERE team = 0", "55P03"),
+        ("UPDATE t SET n = 1 WHERE team > 99", "UPDATE 300"),
+        ("DELETE FROM t WHERE team = -1", "DELETE 0"),
+    ] {
+        create(&cluster, &mut session);
+        for sql in ["BEGIN", "DELETE FROM t WHERE mail = 'M1'"] {
+            must(&cluster, &mut holder, sql);
+        }
+        for sql in ["BEGIN", "UPDATE t SET n = 5 WHERE mail = 'M9'", "SAVEPOINT s"] {
+            must(&cluster, &mut session, sql);
+        }
+        let output = cluster.run(&mut session, sql);
+        assert!(output.contains(answer), "{sql}: {output}");
+        must(&cluster, &mut session, "ROLLBACK TO s");
+        assert_eq!(list_held(&cluster), "{1,9}", "{sql}");
+        must(&cluster, &mut session, "COMMIT");
+        must(&cluster, &mut holder, "COMMIT");
+        assert_eq!(
+            must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t"),
+            "count|sum\n599|5\nSELECT 1\n"
+        );
+    }
+}
+
+#[test]
+fn workers_skip_held_jobs_and_each_get_another() {
+    let cluster = Cluster::start(3);
+    let mut sessions = [0; 4].map(|_| cluster.session());
+    let take = "SELECT id FROM t WHERE id < 4 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+    let all: BTreeSet<_> = (0..4).map(|id| format!("id\n{id}\nSELECT 1\n")).collect();
+    for round in 0..5 {
+        create(&cluster, &mut sessions[0]);
+        sessions.iter_mut().for_each(|own| _ = must(&cluster, own, "BEGIN"));
+        let jobs = match round {
+            0 => sessions.each_mut().map(|own| cluster.run(own, take)),
+            _ => std::thread::scope(|scope| {
+                let running = sessions.each_mut().map(|own| scope.spawn(|| cluster.run(own, take)));
+                running.map(|own| own.join().unwrap())
+            }),
+        };
+        assert_eq!(BTreeSet::from(jobs), all);
+        assert!(round > 0 || sessions.iter().all(|own| count_taken(own) == 1));
+        sessions.iter_mut().for_each(|own| _ = must(&cluster, own, "COMMIT"));
+    }
+}
+
+#[test]
+fn an_upsert_by_another_key_takes_the_rows_that_its_block_has_not_changed() {
+    let cluster = Cluster::start(2);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    must(&cluster, &mut session, "BEGIN");
+    // The first one assumes new keys, and is refused.
+    for (mails, taken) in [("M1,M2", 2), ("M3", 3), ("M3", 3), ("M4,new", 3)] {
+        let sql = format!(
+            "INSERT INTO t SELECT 1000 + at, mail, 0, 1 FROM unnest('{{{mails}}}'::text[]) WITH ORDINALITY m (mail, at) \
+             ON CONFLICT (mail) DO UPDATE SET n = t.n + 1"
+        );
+        must(&cluster, &mut session, &sql);
+        assert_eq!(count_taken(&session), taken, "{mails}");
+    }
+    assert_eq!(list_held(&cluster), "{1,2,3,4}");
+    must(&cluster, &mut session, "COMMIT");
+    assert_eq!(
+        must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t"),
+        "count|sum\n601|6\nSELECT 1\n"
+    );
+}
+
+#[test]
+fn all_paths_reserve_the_same_place_after_a_change_of_the_key() {
+    let cluster = Cluster::start(2);
+    let mut session = cluster.session();
+    for changes in [
+        "RENAME id TO other; ADD id int GENERATED ALWAYS AS (other) STORED",
+        "RENAME id TO other; ADD id int GENERATED ALWAYS AS (other) STORED; DROP CONSTRAINT t_pkey; ADD PRIMARY KEY (id)",
+        "ALTER id TYPE bigint",
+        "ADD part int DEFAULT 1; DROP CONSTRAINT t_pkey; ADD PRIMARY KEY (part, id)",
+    ] {
+        create(&cluster, &mut session);
+        for change in changes.split("; ") {
+            must(&cluster, &mut session, &format!("ALTER TABLE t {change}"));
+        }
+        for sql in ["BEGIN", "UPDATE t SET n = 1 WHERE mail = 'M1'"] {
+            must(&cluster, &mut session, sql);
+        }
+        assert_eq!(count_taken(&session), 1, "{changes}");
+        must(&cluster, &mut session, "DELETE FROM t WHERE id = 2");
+        must(&cluster, &mut session, "SELECT FROM t WHERE id = 4 AND n = 0 FOR UPDATE");
+        assert_eq!(list_held(&cluster), "{1,2,4}", "{changes}");
+        must(&cluster, &mut session, "COMMIT");
+        let sums = must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t");
+        assert_eq!(sums, "count|sum\n599|1\nSELECT 1\n", "{changes}");
+    }
+}
+
+#[test]
+fn changes_that_find_no_row_leave_few_parts() {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    must(&cluster, &mut session, "BEGIN");
+    (0..17 * 80).for_each(|_| _ = must(&cluster, &mut session, "DELETE FROM t WHERE id = -1"));
+    must(&cluster, &mut session, "DELETE FROM t WHERE id = 1");
+    // Each attempt has taken a number for its part and one for the undo.
+    assert_eq!(session.block.writer().unwrap().footprint().shares, [(2 * 65 + 1, 0)]);
+}
