@@ -21,6 +21,18 @@ BEGIN
 END $$;
 SELECT finds_own_row();
 
+-- Keys of each type, which an address holds.
+CREATE TABLE texts (a varchar(9), b uuid, c date, v int, PRIMARY KEY (a, b, c));
+INSERT INTO texts SELECT a, md5(a)::uuid, c::date, length(a) FROM unnest(ARRAY['', 'a,b)', 'é']) a, unnest(ARRAY['1969-01-01', 'infinity']) c;
+SELECT a, c FROM texts WHERE ctid IN (SELECT ctid FROM texts WHERE v < 4) ORDER BY 1, 2;
+DELETE FROM texts WHERE ctid = ANY (ARRAY(SELECT ctid FROM texts WHERE v = 4));
+CREATE TABLE times (a timestamptz NOT NULL, b bool NOT NULL, c int2 NOT NULL, d int8 NOT NULL, v int);
+INSERT INTO times SELECT a::timestamptz, v = 1, -v, v, v FROM unnest(ARRAY['-infinity', '1960-01-01 00:00:00.000001Z']) a, generate_series(1, 2) v, generate_series(1, 2);
+DELETE FROM times WHERE ctid IN (SELECT ctid FROM times WHERE v = 1 LIMIT 3);
+SELECT v, count(*) FROM times WHERE ctid IN (SELECT ctid FROM times) GROUP BY 1 ORDER BY 1;
+SELECT count(*) FROM times WHERE ctid = (SELECT ctid FROM times WHERE v = 2);
+SELECT count(*) FROM times WHERE ctid = (SELECT ctid FROM times WHERE v = 3);
+
 -- Identical rows.
 CREATE TABLE plain (k int, name text, f float8, n numeric, doc json);
 INSERT INTO plain SELECT i % 4, nullif('n' || i % 4, 'n0'), 'NaN', 1.0, '{}' FROM generate_series(1, 20) i;

@@ -16,6 +16,7 @@
 //! - Up to its [final calls](final_calls) it has no effects and reports no error. If anything fails, or its rows are too many, the caller runs a plan.
 
 mod compiler;
+mod condition_moves;
 mod final_calls;
 mod fit_forms;
 mod join_tree;

@@ -5,7 +5,7 @@
 use std::{fmt, sync::Arc};
 
 use arrow::{
-    array::{ArrayRef, RecordBatch},
+    array::{ArrayRef, AsArray as _, RecordBatch},
     compute::partition,
 };
 use datafusion::{
@@ -46,8 +46,17 @@ const INDEXED_KEYS_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyMatch {
     Equal,
+    /// The values are arrays, and it equals an element of one.
+    Element,
     AtLeast,
     AtMost,
+}
+
+impl KeyMatch {
+    /// Returns true if the filter may list values.
+    pub const fn is_equality(self) -> bool {
+        matches!(self, Self::Equal | Self::Element)
+    }
 }
 
 /// Conditions on a column or an indexed expression of a scan, known once the build side of a join is read.
@@ -78,15 +87,15 @@ impl KeyFilter {
     /// Creates a filter; `None` for a column that scans do not compare as joins do.
     pub fn new(column: &Column, matching: KeyMatch, is_indexed: bool) -> Option<Self> {
         let is_looked_up =
-            is_indexed && matching == KeyMatch::Equal && has_values(&column.column_type.to_arrow());
+            is_indexed && matching.is_equality() && has_values(&column.column_type.to_arrow());
         (is_looked_up || compares_alike(column)).then(|| Self {
             expression: None,
             column: column.name.clone(),
             matching,
             listed_max: match matching {
-                KeyMatch::Equal if is_indexed || column.column_type.integer() => INDEXED_KEYS_MAX,
-                KeyMatch::Equal => LISTED_KEYS_MAX,
                 KeyMatch::AtLeast | KeyMatch::AtMost => 0,
+                _ if is_indexed || column.column_type.integer() => INDEXED_KEYS_MAX,
+                KeyMatch::Equal | KeyMatch::Element => LISTED_KEYS_MAX,
             },
             blank: None,
             outcome: Arc::default(),
@@ -94,13 +103,13 @@ impl KeyFilter {
     }
 
     /// Creates a filter by equal values of an expression.
-    pub fn of_expression(key: Arc<ExpressionKey>) -> Self {
+    pub fn of_expression(key: Arc<ExpressionKey>, matching: KeyMatch) -> Self {
         let names: Vec<_> = key.value.columns.iter().map(|own| own.name.as_str()).collect();
         let prefix = if key.compares_column { "" } else { "an expression of " };
         Self {
             column: format!("{prefix}{}", names.join(" and ")),
             expression: Some(key),
-            matching: KeyMatch::Equal,
+            matching,
             listed_max: INDEXED_KEYS_MAX,
             blank: None,
             outcome: Arc::default(),
@@ -161,7 +170,7 @@ impl fmt::Display for KeyFilter {
         let values = match self.matching {
             _ if self.selects_nearest() => "nearest to the join's times",
             _ if self.blank.is_some() => "within the join's ranges",
-            KeyMatch::Equal => "among the join's keys",
+            KeyMatch::Equal | KeyMatch::Element => "among the join's keys",
             KeyMatch::AtLeast => "from the join's lower bound",
             KeyMatch::AtMost => "up to the join's upper bound",
         };
@@ -265,6 +274,11 @@ impl KeyCollector {
             // The join fails by itself, if it needs the value of that row.
             (Err(_), _) => self.is_unknown = true,
             (Ok(values), Some(ranges)) => self.is_unknown = !ranges.add(&values)?,
+            (Ok(values), None) if self.filter.matching == KeyMatch::Element => {
+                let mut arrays =
+                    values.iter().flat_map(|own| own.as_list::<i32>().iter().flatten());
+                arrays.try_for_each(|keys| self.add(&keys))?;
+            }
             (Ok(values), None) => values.iter().try_for_each(|keys| self.add(keys))?,
         }
         Ok(())

@@ -94,6 +94,14 @@ fn plans_name_their_indexes_and_read_only_the_blocks_with_rows() {
         ("SELECT mail FROM t WHERE code = '77'", "by_code", 1),
         ("SELECT mail FROM t WHERE team = 1000 - 1 AND id < 8000", "by_team, t_pkey", 1),
         (join, "t_pkey", 3),
+        ("SELECT * FROM t WHERE id = ANY (ARRAY(SELECT team FROM t WHERE id = 9))", "t_pkey", 2),
+        (
+            "SELECT b.mail FROM t a JOIN t b ON b.id = ANY (ARRAY[a.team, 5]) WHERE a.id = 9",
+            "t_pkey",
+            2,
+        ),
+        ("SELECT * FROM t WHERE ctid = (SELECT ctid FROM t WHERE id = 9)", "t_pkey", 2),
+        ("SELECT * FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t WHERE id < 3))", "t_pkey", 2),
     ] {
         let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
         assert!(plan.contains(&format!("Indexes: {index}\n")), "{query}: {plan}");

@@ -3,6 +3,7 @@
 mod bound_queries;
 mod calls;
 mod literals;
+mod moved_conditions;
 mod row_programs;
 mod table_slots;
 

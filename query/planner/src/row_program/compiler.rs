@@ -1,6 +1,7 @@
 //! Compiles a bound query into the steps of a row program. Each function returns `None` for a form that needs a plan.
 
 mod lookup_choice;
+mod nested_choice;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,7 +19,7 @@ use hypertide_sql::{
 use self::lookup_choice::limit_below;
 use super::{
     fit_forms::{has_small_constants, is_constant_call, is_repeatable},
-    join_tree::{JoinInput, JoinTree, filter_input, is_volatile},
+    join_tree::{JoinInput, JoinTree, is_volatile},
     limited_join::{JoinLimit, LimitedJoin},
     recursion::read_last_step,
     steps::{JoinSource, JoinStep, Pipeline, ProgramStep, RowCounts, TypedValue},
@@ -48,6 +49,8 @@ pub(super) struct ProgramCompiler<'a> {
     pub(super) options: Arc<ConfigOptions>,
     attempts_left: u32,
     added_columns: u32,
+    /// Number of lookups so far that read a table without an index or a limit.
+    table_scans: u32,
     open: OpenSubprogram,
     pub(super) reads_tables: bool,
     pub(super) has_operators: bool,
@@ -96,6 +99,7 @@ impl<'a> ProgramCompiler<'a> {
             options: Arc::clone(ctx.config().options()),
             attempts_left: ATTEMPTS_MAX,
             added_columns: 0,
+            table_scans: 0,
             open: OpenSubprogram::default(),
             reads_tables: false,
             has_operators: false,
@@ -215,7 +219,10 @@ impl<'a> ProgramCompiler<'a> {
             }
             Relation::Join(join) if join.kind == JoinKind::Full => self.compile_full_join(join),
             Relation::OneRow | Relation::Table(_) | Relation::Filter { .. } | Relation::Join(_) => {
-                self.compile_joins(JoinTree::of(relation)?, limit)
+                match self.join_subquery(relation) {
+                    Some(joined) => self.compile(&joined, limit),
+                    None => self.compile_joins(JoinTree::of(relation)?, limit),
+                }
             }
             Relation::Values { rows, columns } => {
                 self.compile_listed(rows, columns.iter().map(|(id, _)| *id))
@@ -298,6 +305,8 @@ impl<'a> ProgramCompiler<'a> {
             if tree.inputs.remove(at).left_conditions.is_none() {
                 tree.conditions = best.remaining;
             }
+            self.table_scans +=
+                u32::from(best.size == ExpectedRows::Unknown && best.limit.is_none());
             pipeline.columns.extend(best.columns);
             match best.limit {
                 Some(limit) => {
@@ -399,12 +408,7 @@ impl<'a> ProgramCompiler<'a> {
                 let choice = JoinChoice::new(JoinSource::PerRow(program), all, columns, conditions);
                 JoinChoice { size: ExpectedRows::RangeOfKeys, ..choice }
             }
-            nested => {
-                let (nested, remaining) = filter_input(nested, conditions);
-                let (pipeline, columns) = self.compile(&nested, None)?.close(None)?;
-                let all = pipeline.outputs.clone();
-                JoinChoice::new(JoinSource::Nested(pipeline), all, columns, &remaining)
-            }
+            nested => self.choose_nested(nested, conditions, earlier)?,
         };
         for (id, value) in input.computed {
             let value = self.expression(value, &choice.columns)?;

@@ -4,8 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use hypertide_sql::binder::{
     is_volatile_call,
-    tree::{ColumnId, JoinKind, Relation, Scalar, ScalarKind},
+    tree::{ColumnId, Join, JoinKind, Relation, Scalar, ScalarKind},
 };
+
+use super::condition_moves::{ColumnTest, defined_columns};
 
 /// The parts of a tree. Its rows are those of all inputs that pass the conditions, none of which is volatile.
 #[derive(Default)]
@@ -15,6 +17,8 @@ pub(super) struct JoinTree<'a> {
     pub(super) computed: Vec<(ColumnId, Scalar)>,
     /// The columns that only repeat others, as those of views do. Conditions read the originals.
     originals: HashMap<ColumnId, ColumnId>,
+    /// The columns whose NULLs a condition rejects.
+    required: BTreeSet<ColumnId>,
 }
 
 pub(super) struct JoinInput<'a> {
@@ -38,25 +42,31 @@ impl<'a> JoinTree<'a> {
         match relation {
             Relation::OneRow => {}
             Relation::Filter { input, conditions } => {
+                self.note_required(conditions);
                 self.add(input)?;
                 self.conditions.extend(self.split(conditions)?);
             }
             Relation::Map { add, .. } if add.iter().any(is_serial) => self.inputs.push(whole),
             Relation::Map { input, add } if !add.iter().any(|(_, value)| is_volatile(value)) => {
+                let copies = add.iter().filter_map(|(id, value)| match value.kind {
+                    ScalarKind::Column(original) => Some((*id, original)),
+                    _ => None,
+                });
+                for (id, original) in copies.clone() {
+                    self.required.extend(self.required.contains(&id).then_some(original));
+                }
                 self.add(input)?;
-                for (id, value) in add {
-                    if let ScalarKind::Column(original) = &value.kind {
-                        let original = *self.originals.get(original).unwrap_or(original);
-                        self.originals.insert(*id, original);
-                    }
+                for (id, original) in copies {
+                    self.originals.insert(id, *self.originals.get(&original).unwrap_or(&original));
                 }
                 self.computed.extend_from_slice(add);
             }
             Relation::Map { input, add } if matches!(**input, Relation::Table(_)) => {
                 self.inputs.push(JoinInput { relation: input, computed: add, ..whole });
             }
-            Relation::Join(join) => match join.kind {
+            Relation::Join(join) => match self.reduce(join) {
                 JoinKind::Inner => {
+                    self.note_required(&join.conditions);
                     self.add(&join.left)?;
                     self.add(&join.right)?;
                     self.conditions.extend(self.split(&join.conditions)?);
@@ -68,6 +78,26 @@ impl<'a> JoinTree<'a> {
             _ => self.inputs.push(whole),
         }
         Some(())
+    }
+
+    fn note_required(&mut self, conditions: &[Scalar]) {
+        let tests = conditions.iter().flat_map(Scalar::conjuncts).flat_map(ColumnTest::all_in);
+        self.required.extend(tests.map(|test| test.column));
+    }
+
+    /// Returns the kind of a join without the rows that the conditions would reject for their NULLs.
+    fn reduce(&self, join: &Join) -> JoinKind {
+        use JoinKind::{Full, Inner, Left, Right};
+        let may_lack = |side| defined_columns(side).is_disjoint(&self.required);
+        match (
+            matches!(join.kind, Left | Full) && may_lack(&join.right),
+            matches!(join.kind, Right | Full) && may_lack(&join.left),
+        ) {
+            (false, false) => Inner,
+            (true, false) => Left,
+            (false, true) => Right,
+            (true, true) => Full,
+        }
     }
 
     fn add_left_join(
@@ -102,25 +132,7 @@ impl<'a> JoinTree<'a> {
     }
 }
 
-/// Moves the conditions on the input of a relation below it, if it only numbers rows or calls functions for each. Also returns the others.
-pub(super) fn filter_input(relation: &Relation, conditions: &[Scalar]) -> (Relation, Vec<Scalar>) {
-    let (mut relation, mut remaining) = (relation.clone(), conditions.to_vec());
-    let input = match &mut relation {
-        Relation::Expand(expand) => &mut expand.input,
-        Relation::Map { input, add } if add.iter().all(is_serial) => input,
-        _ => return (relation, remaining),
-    };
-    let mut own = BTreeSet::new();
-    input.each_definition(&mut |id| _ = own.insert(id));
-    let conditions = remaining.extract_if(.., |one| one.outer_columns().is_subset(&own)).collect();
-    *input = Relation::Filter {
-        input: Box::new(std::mem::replace(input, Relation::OneRow)),
-        conditions,
-    };
-    (relation, remaining)
-}
-
-fn is_serial((_, value): &(ColumnId, Scalar)) -> bool {
+pub(super) fn is_serial((_, value): &(ColumnId, Scalar)) -> bool {
     value.kind == ScalarKind::RowSerial
 }
 

@@ -15,6 +15,7 @@ use super::{
     steps::{Pipeline, ProgramRows, ProgramRun, TypedValue},
 };
 use crate::{
+    compiled_expression::CompiledExpression,
     implied_tests::PrefixMatch,
     stored_table::StoredTable,
     table_lookup::{as_key, check_count, comparable, key_values, needs_plan},
@@ -25,6 +26,8 @@ use crate::{
 pub(super) struct KeyTest {
     pub(super) key: usize,
     pub(super) values: TestValues,
+    /// A condition without columns that lifts the test, as in `$1 IS NULL OR id = $1`.
+    pub(super) unless: Option<CompiledExpression>,
 }
 
 #[derive(Debug)]
@@ -38,7 +41,9 @@ pub(super) enum TestValues {
     Subquery(Pipeline, PgType),
     /// A value of each earlier row. This test does not replace its condition.
     Joined(TypedValue),
-    /// The range of a pattern. It does not either.
+    /// The same for the elements of an array.
+    JoinedElements(TypedValue),
+    /// The range of a pattern. It does not replace its condition either.
     Prefix(PrefixMatch, TypedValue),
 }
 
@@ -68,6 +73,11 @@ impl KeyTest {
         run: ProgramRun<'_>,
     ) -> Result<(), Error> {
         let one = &ProgramRows::ONE;
+        if let Some(condition) = &self.unless
+            && run.test(condition, one).await?.true_count() > 0
+        {
+            return Ok(());
+        }
         let mut keys = Vec::new();
         match &self.values {
             TestValues::Fixed(test) => {
@@ -92,15 +102,8 @@ impl KeyTest {
                     keys.extend(run.compute_keys(value, one).await?);
                 }
             }
-            TestValues::Elements(TypedValue { expression, pg_type }) => {
-                let array = run.evaluate(expression, one).await?;
-                let array =
-                    array.as_list_opt::<i32>().ok_or_else(|| needs_plan("ANY has no list"))?;
-                if let Some(elements) = array.iter().flatten().next() {
-                    check_count(elements.len())?;
-                    keys = key_values(&elements, *pg_type)?;
-                }
-            }
+            TestValues::Elements(array) => keys = element_keys(array, one, run).await?,
+            TestValues::JoinedElements(array) => keys = element_keys(array, earlier, run).await?,
             TestValues::Subquery(pipeline, pg_type) => {
                 let rows = pipeline.run(run).await?;
                 keys = key_values(rows.columns.first().expect("it has one column"), *pg_type)?;
@@ -110,13 +113,31 @@ impl KeyTest {
         tests.push((self.key, Test::In(keys.into_iter().flatten().collect())));
         Ok(())
     }
-}
 
-impl TestValues {
     /// Returns true if the test lists values, and so likely has few rows.
     pub(super) const fn is_list(&self) -> bool {
-        !matches!(self, Self::Fixed(_) | Self::Bound(..) | Self::Prefix(..))
+        self.unless.is_none()
+            && !matches!(
+                self.values,
+                TestValues::Fixed(_) | TestValues::Bound(..) | TestValues::Prefix(..)
+            )
     }
+}
+
+/// Returns the elements that an array has for all rows.
+async fn element_keys(
+    TypedValue { expression, pg_type }: &TypedValue,
+    rows: &ProgramRows,
+    run: ProgramRun<'_>,
+) -> Result<Vec<Option<Value>>, Error> {
+    let arrays = run.evaluate(expression, rows).await?;
+    let arrays = arrays.as_list_opt::<i32>().ok_or_else(|| needs_plan("ANY has no list"))?;
+    let mut keys = Vec::new();
+    for elements in arrays.iter().flatten() {
+        check_count(keys.len() + elements.len())?;
+        keys.extend(key_values(&elements, *pg_type)?);
+    }
+    Ok(keys)
 }
 
 impl ProgramCompiler<'_> {
@@ -148,12 +169,12 @@ impl ProgramCompiler<'_> {
                 let element = catalog()
                     .element_of(array.pg_type)
                     .filter(|own| are_alike(value.pg_type, *own));
-                element.zip(self.expression(array, &[])).and_then(|(pg_type, expression)| {
-                    self.test_of(
-                        value,
-                        TestValues::Elements(TypedValue { expression, pg_type }),
-                        table,
-                    )
+                let (values, columns): (fn(_) -> _, _) = match array.outer_columns().is_empty() {
+                    true => (TestValues::Elements, [].as_slice()),
+                    false => (TestValues::JoinedElements, table.earlier),
+                };
+                element.zip(self.expression(array, columns)).and_then(|(pg_type, expression)| {
+                    self.test_of(value, values(TypedValue { expression, pg_type }), table)
                 })
             }
             ScalarKind::Subquery(subquery) => {
@@ -275,7 +296,7 @@ fn comparisons_in(condition: &Scalar) -> Option<[ComparedValues<'_>; 2]> {
         .then_some([(comparison, left, right), (comparison.swapped(), right, left)])
 }
 
-fn are_alike(one: PgType, other: PgType) -> bool {
+pub(super) fn are_alike(one: PgType, other: PgType) -> bool {
     let is_integer =
         |own: PgType| matches!(PgType::of(own.oid), PgType::INT2 | PgType::INT4 | PgType::INT8);
     one.oid == other.oid || (is_integer(one) && is_integer(other))

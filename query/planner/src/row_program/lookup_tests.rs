@@ -1,9 +1,12 @@
 //! The tests of one lookup: those that all its rows pass, and the branches of at most one OR.
 
-use datafusion::logical_expr::Expr;
+use datafusion::{common::ScalarValue, logical_expr::Expr};
 use hypertide_distributed::lookup::WantedRows;
 use hypertide_runtime::Error;
-use hypertide_sql::binder::tree::{Scalar, ScalarKind};
+use hypertide_sql::{
+    binder::tree::{Scalar, ScalarKind},
+    pg_types::pg_type::PgType,
+};
 
 use super::{
     compiler::ProgramCompiler,
@@ -86,15 +89,27 @@ impl ProgramCompiler<'_> {
         if !table.columns.iter().any(|(id, _)| read.contains(id)) {
             return coverage;
         }
+        if let Some((lifting, tested)) = as_optional(condition)
+            && let Some(unless) = self.expression(&lifting, &[])
+        {
+            let (first, mut is_exact) = (tests.len(), true);
+            for part in tested.conjuncts() {
+                // A test has room for only one such condition.
+                is_exact &= as_optional(part).is_none()
+                    && matches!(self.add_tests(part, table, keys, tests), TestCoverage::Exact);
+            }
+            tests.iter_mut().skip(first).for_each(|own| own.unless = Some(unless.clone()));
+            return if is_exact { TestCoverage::Exact } else { coverage };
+        }
         let found = [self.find_prefix(condition, table), self.find_test(condition, table)];
         for FoundTest { operand, key, values } in found.into_iter().flatten() {
             coverage = match &values {
-                TestValues::Prefix(..) => TestCoverage::Partial,
+                TestValues::Prefix(..) | TestValues::JoinedElements(_) => TestCoverage::Partial,
                 TestValues::Joined(value) => TestCoverage::Joined(operand, value.clone()),
                 _ => TestCoverage::Exact,
             };
             let known = keys.iter().position(|own| *own == key);
-            tests.push(KeyTest { key: known.unwrap_or(keys.len()), values });
+            tests.push(KeyTest { key: known.unwrap_or(keys.len()), values, unless: None });
             keys.extend(known.is_none().then_some(key));
         }
         coverage
@@ -116,6 +131,28 @@ impl ProgramCompiler<'_> {
         })?;
         Some(BranchedTests { tests, branches, is_exact })
     }
+}
+
+/// Splits a condition such as `$1 IS NULL OR id = $1` into a part without columns, and the one that counts unless that is true.
+fn as_optional(condition: &Scalar) -> Option<(Scalar, &Scalar)> {
+    let parts = match &condition.kind {
+        ScalarKind::Or(parts) => parts.iter().collect(),
+        ScalarKind::Case(branches, Some(otherwise)) => match branches.as_slice() {
+            [(when, then)]
+                if then.kind == ScalarKind::Constant(ScalarValue::from(true))
+                    && when.outer_columns().is_empty() =>
+            {
+                vec![when, otherwise]
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let (lifting, tested): (Vec<&Scalar>, Vec<_>) =
+        parts.into_iter().partition(|own| own.outer_columns().is_empty());
+    let ([_, ..], [tested]) = (lifting.as_slice(), tested.as_slice()) else { return None };
+    let kind = ScalarKind::Or(lifting.into_iter().cloned().collect());
+    Some((Scalar { kind, pg_type: PgType::BOOL }, tested))
 }
 
 fn branches_of(

@@ -30,7 +30,7 @@ use super::{
     lookup_tests::LookupTests,
     operator::OperatorStep,
     recursion::RecursionStep,
-    subprogram::{PerRowProgram, SubqueryStep},
+    subprogram::{KeyedProgram, PerRowProgram, SubqueryStep},
 };
 use crate::{
     compiled_expression::{CompiledExpression, ExecutionValues},
@@ -93,6 +93,7 @@ pub(super) enum JoinSource {
     /// VALUES with this number of rows, by columns.
     Listed(usize, Vec<Vec<CompiledExpression>>),
     Nested(Pipeline),
+    Keyed(KeyedProgram),
     PerRow(PerRowProgram),
     Operator(OperatorStep),
     Recursion(RecursionStep),
@@ -278,6 +279,7 @@ impl JoinSource {
                 ProgramRows { count: *count, columns }
             }
             Self::Nested(pipeline) => pipeline.run(run).await?,
+            Self::Keyed(program) => Box::pin(program.run(earlier, run)).await?,
             Self::Operator(operator) => Box::pin(operator.run(run)).await?,
             Self::Recursion(recursion) => Box::pin(recursion.run(run)).await?,
             Self::LastStep(wanted) => match run.last_step {
@@ -371,7 +373,7 @@ impl ProgramRun<'_> {
         key_values(&self.evaluate(&value.expression, rows).await?, value.pg_type)
     }
 
-    async fn test(
+    pub(super) async fn test(
         &self,
         condition: &CompiledExpression,
         rows: &ProgramRows,

@@ -53,6 +53,14 @@ pub(super) struct PerRowProgram {
     outer: Vec<usize>,
 }
 
+/// A program that runs once for some rows.
+#[derive(Debug)]
+pub(super) struct KeyedProgram {
+    pub(super) program: RowSubprogram,
+    /// Values of these rows, whose arrays are its last parameters.
+    pub(super) keys: Vec<CompiledExpression>,
+}
+
 /// A step that adds the value of a subquery to each row.
 #[derive(Debug)]
 pub(super) struct SubqueryStep {
@@ -130,6 +138,21 @@ impl PerRowProgram {
             check_pairs(pairs.len())?;
         }
         Ok((ProgramRows::concat(&results)?, pairs))
+    }
+}
+
+impl KeyedProgram {
+    pub(super) async fn run(
+        &self,
+        outer: &ProgramRows,
+        run: ProgramRun<'_>,
+    ) -> Result<ProgramRows, Error> {
+        let mut parameters = run.execution.parameters.to_vec();
+        for key in &self.keys {
+            let values = run.evaluate(key, outer).await?;
+            parameters.push(SingleRowListArrayBuilder::new(values).build_list_scalar());
+        }
+        self.program.run(run.with_parameters(&parameters)).await
     }
 }
 

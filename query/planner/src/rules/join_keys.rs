@@ -45,7 +45,8 @@ pub(crate) fn filter_by_join_keys(plan: &Plan) -> Result<Plan> {
             // The result must not depend on probe rows without a partner.
             && join.reads_first_side && matches!(join.kind, Inner | Left | LeftSemi | LeftAnti | RightSemi)
         {
-            sides.connect_comparisons(join.keys, join.bounds(JoinSide::Left))?;
+            let comparisons = [join.bounds(JoinSide::Left), join.memberships()].concat();
+            sides.connect_comparisons(join.keys, comparisons)?;
             if let Some(range) = join.range(JoinSide::Left) {
                 sides.connect_ranges(join.keys, range, None)?;
             }
@@ -129,11 +130,12 @@ impl JoinSides<'_> {
 
     fn connect_expression(&mut self, comparison: JoinComparison) -> Result<()> {
         let probe = Arc::clone(self.probe);
-        if comparison.matching == KeyMatch::Equal
+        if comparison.matching.is_equality()
             && let Some(source) = expression_source(&comparison.probe, &probe)
             && let Some(key) = indexed_key(&source.value, source.scan.spec())?
         {
-            self.connect(vec![comparison.build], source.scan, KeyFilter::of_expression(key))?;
+            let filter = KeyFilter::of_expression(key, comparison.matching);
+            self.connect(vec![comparison.build], source.scan, filter)?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use arrow::datatypes::DataType;
 use datafusion::{
     common::{
         JoinSide, JoinType, NullEquality,
@@ -10,7 +11,7 @@ use datafusion::{
     logical_expr::Operator,
     physical_expr::{
         PhysicalExprRef, ScalarFunctionExpr,
-        expressions::{BinaryExpr, CastExpr, Column},
+        expressions::{BinaryExpr, CastExpr, Column, Literal},
         split_conjunction,
     },
     physical_plan::joins::{
@@ -27,6 +28,25 @@ use super::{
     prepare_expression,
     spilling_join::find_hash_join,
 };
+
+/// The kernels of `=` for the types whose equal values have equal bytes. Those of integers have any widths.
+const PLAIN_EQUALITIES: [&str; 15] = [
+    "int2eq",
+    "int4eq",
+    "int8eq",
+    "int24eq",
+    "int28eq",
+    "int42eq",
+    "int48eq",
+    "int82eq",
+    "int84eq",
+    "texteq",
+    "byteaeq",
+    "uuid_eq",
+    "date_eq",
+    "timestamp_eq",
+    "timestamptz_eq",
+];
 
 /// A join of any method.
 pub struct JoinParts<'a> {
@@ -106,6 +126,25 @@ impl<'a> JoinParts<'a> {
         conditions.filter_map(|own| self.bound_of(own, build)).collect()
     }
 
+    /// Returns each `probe = ANY (build)` in the filter, if the first side is the build side.
+    pub(super) fn memberships(&self) -> Vec<JoinComparison> {
+        let conditions =
+            self.filter.into_iter().flat_map(|own| split_conjunction(own.expression()));
+        let membership = |condition: &PhysicalExprRef| {
+            let call = condition.downcast_ref::<ScalarFunctionExpr>()?;
+            let ("pg.any_element", [value, array, operator, ..]) = (call.name(), call.args())
+            else {
+                return None;
+            };
+            let operator = operator.downcast_ref::<Literal>()?.value().try_as_str()??;
+            let found = self.compare_sides(value, KeyMatch::Element, (array, JoinSide::Left))?;
+            let is_list =
+                matches!(found.build.data_type(&self.sides[0].schema()), Ok(DataType::List(_)));
+            (is_list && PLAIN_EQUALITIES.contains(&operator)).then_some(found)
+        };
+        conditions.filter_map(membership).collect()
+    }
+
     /// Returns the range that a row of this side has for its partners.
     pub(super) fn range(&self, build: JoinSide) -> Option<JoinRange> {
         let bounds = self.bounds(build);
@@ -173,14 +212,21 @@ impl<'a> JoinParts<'a> {
             _ => return None,
         };
         let sides = [(upper, KeyMatch::AtLeast, lower), (lower, KeyMatch::AtMost, upper)];
-        sides.into_iter().find_map(|(probe, matching, build)| {
-            let probe = self.over_side(probe, side.negate())?;
-            let build =
-                prepare_expression(&self.over_side(build, side)?, &self.side(side).schema())
-                    .ok()?
-                    .data;
-            Some(JoinComparison { probe, matching, build })
-        })
+        sides
+            .into_iter()
+            .find_map(|(probe, matching, build)| self.compare_sides(probe, matching, (build, side)))
+    }
+
+    /// Returns the comparison of two parts of the filter, if each reads only its side.
+    fn compare_sides(
+        &self,
+        probe: &PhysicalExprRef,
+        matching: KeyMatch,
+        (build, side): (&PhysicalExprRef, JoinSide),
+    ) -> Option<JoinComparison> {
+        let probe = self.over_side(probe, side.negate())?;
+        let build = prepare_expression(&self.over_side(build, side)?, &self.side(side).schema());
+        Some(JoinComparison { probe, matching, build: build.ok()?.data })
     }
 
     /// Returns a part of the filter as an expression over one input; `None` if it reads the other, or if anybody could tell

@@ -50,6 +50,8 @@ pub(super) struct ItemDefinition {
     pub(super) name: String,
     /// Positions of the primary key among the columns of the item; empty if there is none.
     pub(super) primary_key: Vec<usize>,
+    /// The same, or else those of the columns that have no NULL.
+    pub(super) required_columns: Vec<usize>,
     /// True for a subquery that selects columns of the table.
     pub(super) is_subquery: bool,
     /// True if the columns are all those of a table's rows, so that these have a `ctid`.
@@ -60,10 +62,16 @@ pub(super) struct ItemDefinition {
 
 impl ItemDefinition {
     pub(super) fn of(table: &TableDefinition) -> Self {
+        let without_nulls = table.columns.iter().enumerate().filter(|(_, own)| !own.nullable);
+        let required_columns = match table.primary_key.is_empty() {
+            true => without_nulls.map(|(at, _)| at).collect(),
+            false => table.primary_key.clone(),
+        };
         Self {
             schema: table.schema.clone(),
             name: table.name.clone(),
             primary_key: table.primary_key.clone(),
+            required_columns,
             is_subquery: false,
             has_addresses: false,
             xmax: None,

@@ -204,6 +204,11 @@ const CHANGES: &[(&str, &str)] = &[
         "WITH next AS (SELECT id FROM o WHERE id > # ORDER BY id LIMIT 1 FOR UPDATE) UPDATE o SET total = 7 FROM next WHERE o.id = next.id RETURNING o.id",
         "40|41|1500",
     ),
+    (
+        "DELETE FROM o WHERE ctid = (SELECT ctid FROM o WHERE id > # ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id",
+        "60|60|1500",
+    ),
+    ("UPDATE o SET total = 5 WHERE (# = 0 OR id = 70) AND id < 73", "1|2|0|3"),
     ("SELECT mail FROM c WHERE id = # FOR UPDATE", "1|99|2"),
     ("INSERT INTO o SELECT id + 2000, id, 0, mail FROM c WHERE id = # RETURNING id", "5|6|5|99"),
     (
@@ -225,7 +230,7 @@ const CHANGES: &[(&str, &str)] = &[
 ];
 
 impl TwinSessions {
-    fn with_ordinary_tables() -> Self {
+    pub(super) fn with_ordinary_tables() -> Self {
         let mut twins = Self::with_own(&TABLES);
         twins.cluster.flush();
         twins.both("CREATE INDEX ON o (customer)");
@@ -246,7 +251,7 @@ impl TwinSessions {
     }
 
     /// Compares the outputs for each literal, and returns true if the first text needs no plan afterwards.
-    fn compare_texts(&mut self, template: &str, literals: &str) -> bool {
+    pub(super) fn compare_texts(&mut self, template: &str, literals: &str) -> bool {
         let texts: Vec<String> =
             literals.split('|').map(|literal| template.replace('#', literal)).collect();
         for sql in &texts {

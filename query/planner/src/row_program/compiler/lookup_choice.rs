@@ -143,7 +143,7 @@ impl ProgramCompiler<'_> {
 
 fn expect_rows<'a>(tests: impl Iterator<Item = &'a KeyTest>, lookup: &TableLookup) -> ExpectedRows {
     let indexed = tests.filter(|test| lookup.is_indexed(test.key));
-    let sizes = indexed.map(|test| match test.values.is_list() {
+    let sizes = indexed.map(|test| match test.is_list() {
         true => ExpectedRows::ListedKeys,
         false => ExpectedRows::RangeOfKeys,
     });
@@ -155,7 +155,7 @@ fn is_worth_splitting(tests: &BranchedTests, common: &[KeyTest], lookup: &TableL
     if tests.branches().count() <= FEW_BRANCHES {
         return expect_of_branches(tests, lookup) < ExpectedRows::Unknown;
     }
-    let is_narrow = |test: &KeyTest| test.values.is_list() && lookup.is_indexed(test.key);
+    let is_narrow = |test: &KeyTest| test.is_list() && lookup.is_indexed(test.key);
     tests.is_exact && tests.branches().flatten().all(is_narrow) && !common.iter().any(is_narrow)
 }
 
@@ -167,7 +167,7 @@ fn expect_of_branches(tests: &BranchedTests, lookup: &TableLookup) -> ExpectedRo
 /// Returns true if the tests list values for each column of a unique key.
 fn lists_unique_key(tests: &[KeyTest], keys: &[Expr], table: &StoredTable) -> bool {
     let schema = &table.table().columns;
-    let listed = tests.iter().filter(|test| test.values.is_list());
+    let listed = tests.iter().filter(|test| test.is_list());
     let columns = listed.filter_map(|test| keys.get(test.key)).flat_map(Expr::column_refs);
     let positions: Vec<usize> = columns.filter_map(|own| schema.position(&own.name)).collect();
     let mut unique = schema.keys.iter().filter(|key| key.is_total());

@@ -9,7 +9,7 @@ use crate::{
         Binder,
         tree::{Scalar, ScalarKind, SubqueryKind},
     },
-    functions::io::row_address::ROW_ADDRESS,
+    functions::io::row_address::KEYED_ADDRESS,
     pg_types::{
         catalog::{catalog, is_polymorphic},
         pg_type::PgType,
@@ -115,7 +115,7 @@ impl Binder<'_> {
     fn is_address(&self, value: &Scalar) -> bool {
         match &value.kind {
             ScalarKind::Column(id) => self.facts(*id).lineage.is_address,
-            ScalarKind::Call(function, _) => function.oid == ROW_ADDRESS.oid,
+            ScalarKind::Call(function, _) => function.oid == KEYED_ADDRESS.oid,
             ScalarKind::Cast(inner, _) => self.is_address(inner),
             // The value of an outer join.
             ScalarKind::Case(branches, None) => {

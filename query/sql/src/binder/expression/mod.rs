@@ -11,6 +11,7 @@ pub(super) mod domains;
 pub(super) mod enums;
 pub(super) mod lineage;
 mod literal;
+pub(super) mod lookup_forms;
 mod operator;
 mod reference;
 pub(super) mod row_address;

@@ -1,22 +1,26 @@
 //! `ctid`: a hash of all values of a row, and of its number among identical rows.
 //!
 //! Identical rows can stand for each other, so two scans may number them in any order. A table with a primary key has none.
+//! No index finds a hash, so an address also holds some columns of its row: those of the primary key, or else some without NULLs.
 
 use datafusion::common::ScalarValue;
 
 use crate::{
     binder::{
-        Binder, Origin,
+        Binder, Origin, is_volatile,
         query_level::Clause,
-        scope::ScopeTable,
+        scope::{ItemDefinition, ScopeTable},
         tree::{
-            AggregateCall, ColumnId, OutputColumn, ProcedureRef, Relation, Scalar, ScalarKind,
-            WindowCall,
+            AggregateCall, ColumnId, Comparison, OutputColumn, ProcedureRef, Relation, Scalar,
+            ScalarKind, WindowCall,
         },
     },
-    functions::io::row_address::ROW_ADDRESS,
+    functions::io::row_address::{ADDRESS_KEY, KEYED_ADDRESS, ROW_ADDRESS},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
+
+/// Greatest number of columns that an address holds.
+const KEYS_MAX: usize = 3;
 
 /// The columns that a scan of a table without a primary key must get, because its query reads `ctid`.
 #[derive(Debug)]
@@ -35,7 +39,7 @@ impl Binder<'_> {
         let columns = table.columns.iter().map(|own| column(own.id, own.pg_type));
         let columns: Vec<Scalar> = columns.collect();
         if !definition.primary_key.is_empty() {
-            return Some(address(first_number(), &columns));
+            return Some(keyed_address(first_number(), &columns, definition));
         }
         // The number of a changed row is not known.
         let query = self.levels.get(level).filter(|own| own.clause != Clause::Returning)?;
@@ -50,7 +54,7 @@ impl Binder<'_> {
                 number
             }
         };
-        Some(address(column(number, PgType::INT8), &columns))
+        Some(keyed_address(column(number, PgType::INT8), &columns, definition))
     }
 
     /// Returns the scans that need numbers, once all clauses of the current query are bound.
@@ -97,7 +101,7 @@ impl Binder<'_> {
 }
 
 /// Returns true for the types whose equal values have equal bytes, and which can be sorted as they are.
-fn is_cheap_key(pg_type: PgType) -> bool {
+pub(super) fn is_cheap_key(pg_type: PgType) -> bool {
     matches!(
         PgType::of(pg_type.oid),
         PgType::BOOL
@@ -124,6 +128,44 @@ const fn first_number() -> Scalar {
 fn address(number: Scalar, columns: &[Scalar]) -> Scalar {
     let arguments = [number].into_iter().chain(columns.iter().cloned()).collect();
     Scalar { kind: ScalarKind::Call(ProcedureRef(&ROW_ADDRESS), arguments), pg_type: PgType::TEXT }
+}
+
+fn keyed_address(number: Scalar, columns: &[Scalar], table: &ItemDefinition) -> Scalar {
+    let keys = table.required_columns.iter().filter_map(|at| columns.get(*at));
+    let keys = keys.filter(|own| is_cheap_key(own.pg_type)).take(KEYS_MAX).cloned();
+    let arguments = [address(number, columns)].into_iter().chain(keys).collect();
+    Scalar {
+        kind: ScalarKind::Call(ProcedureRef(&KEYED_ADDRESS), arguments),
+        pg_type: PgType::TEXT,
+    }
+}
+
+/// Returns the columns that the `ctid` of a table holds; `None` for other expressions, and if it holds none.
+pub(super) fn address_keys(address: &Scalar) -> Option<&[Scalar]> {
+    let ScalarKind::Call(function, arguments) = &address.kind else { return None };
+    let keys = arguments.get(1..).filter(|_| function.oid == KEYED_ADDRESS.oid)?;
+    (!keys.is_empty()).then_some(keys)
+}
+
+/// Returns conditions that hold if the `ctid` of a table equals a value; `None` if there are none.
+pub(super) fn key_comparisons(address: &Scalar, value: &Scalar) -> Option<Vec<Scalar>> {
+    let keys = address_keys(address)?;
+    let compare = |(key, held): (&Scalar, Scalar)| {
+        let kind = ScalarKind::Compare(Comparison::Equal, key.clone().into(), held.into());
+        Scalar { kind, pg_type: PgType::BOOL }
+    };
+    let types = |all: &[Scalar]| Vec::from_iter(all.iter().map(|own| own.pg_type.oid));
+    if let Some(others) = address_keys(value).filter(|others| types(others) == types(keys)) {
+        return Some(keys.iter().zip(others.to_vec()).map(compare).collect());
+    }
+    let has_subquery = value.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)));
+    let held = keys.iter().zip(0_i32..).map(|(key, position)| {
+        let position =
+            Scalar { kind: ScalarKind::Constant(position.into()), pg_type: PgType::INT4 };
+        let kind = ScalarKind::Call(ProcedureRef(&ADDRESS_KEY), vec![value.clone(), position]);
+        (key, Scalar { kind, pg_type: PgType::of(key.pg_type.oid) })
+    });
+    (!has_subquery && !is_volatile(value)).then(|| held.map(compare).collect())
 }
 
 fn window_call(name: &str, partition: Vec<Scalar>) -> WindowCall {

@@ -301,6 +301,7 @@ impl Binder<'_> {
             is_subquery: false,
             name: name.to_owned(),
             primary_key: Vec::new(),
+            required_columns: Vec::new(),
             has_addresses: false,
             xmax: None,
         };

@@ -15,6 +15,7 @@ use crate::{
     Error,
     binder::{
         Binder, Origin,
+        expression::lookup_forms::with_address_keys,
         names::{name_parts, refuse, syntax_error},
         operand::{Bound, NOWHERE, Operand},
         query_level::Clause,
@@ -90,7 +91,7 @@ impl Binder<'_> {
         self.level_mut().scope.visible = outer;
         let is_true =
             matches!(condition.kind, ScalarKind::Constant(ScalarValue::Boolean(Some(true))));
-        Ok((!is_true).then_some(condition))
+        Ok((!is_true).then(|| with_address_keys(condition)))
     }
 
     /// Returns the columns that a side shows without the name of a table.

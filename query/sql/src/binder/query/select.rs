@@ -83,7 +83,7 @@ impl Binder<'_> {
         let condition = select.selection.as_ref().map(|condition| {
             self.within(Clause::Where, |binder| binder.bind_boolean(condition, "WHERE"))
         });
-        let condition = condition.transpose()?;
+        let condition = condition.transpose()?.map(|own| self.for_lookups(own));
         self.forget_uses(last_use, level);
         let having = select.having.as_ref().map(|condition| {
             self.within(Clause::Having, |binder| binder.bind_boolean(condition, "HAVING"))

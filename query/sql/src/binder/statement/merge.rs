@@ -26,7 +26,9 @@ use super::{
 use crate::{
     Error,
     binder::{
-        Binder, ChangeScope, Origin, is_volatile,
+        Binder, ChangeScope, Origin,
+        expression::lookup_forms::with_address_keys,
+        is_volatile,
         names::{refuse, syntax_error},
         operand::{Bound, null_of},
         query::row_policies::hide_rows,
@@ -128,7 +130,8 @@ impl Binder<'_> {
         let updates = whens.iter().filter(|when| when.kind == MergeKind::Update);
         let assigned = updates.flat_map(|when| &when.values).map(|(at, _)| *at).collect();
         let order = self.order_of_actions(&table, &mut source, order, &whens);
-        let query = self.merged_rows(&table, (source, on), allowed, order, whens)?;
+        let query =
+            self.merged_rows(&table, (source, with_address_keys(on)), allowed, order, whens)?;
         let action = Action::Merge(MergedRows { query, actions, assigned, deciding, is_volatile });
         Ok(BoundChange { table: definition, action, returning: None, reads_rows })
     }

@@ -189,7 +189,7 @@ impl Binder<'_> {
         let no_row = Expr::value(ast::Value::Boolean(false));
         let condition = clauses.selection.map(|own| cursor_in(own).map_or(own, |_| &no_row));
         let condition = condition.map(|condition| scope.bind_condition(condition));
-        let condition = condition.transpose()?;
+        let condition = condition.transpose()?.map(|own| scope.binder.for_lookups(own));
         let returning = clauses.returning.map(|items| scope.bind_returning(items)).transpose()?;
         let values = clauses.assignments.map(|assignments| scope.bind_set(assignments));
         let values = values.transpose()?;
