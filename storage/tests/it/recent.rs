@@ -133,6 +133,19 @@ async fn the_rows_of_a_series_come_as_one_batch_and_no_other_row_is_read() {
 }
 
 #[tokio::test]
+async fn a_scan_for_nulls_reads_no_part_without_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = ChunkStore::open(config(dir.path())).unwrap();
+    for (csn, times) in (1..).zip([0..7, 7..8, 8..40]) {
+        insert(&store, csn, &rows_at(times, &batch::texts_type())).await;
+    }
+    let mut scan =
+        open_scan(&store, &[Term { column: "device".into(), test: Test::IsNull }], 3, &[]);
+    assert_eq!(scan.by_ref().map(|batch| batch.unwrap().num_rows()).sum::<usize>(), 1);
+    assert_eq!(scan.stats().rows_skipped, 0);
+}
+
+#[tokio::test]
 async fn long_texts_are_not_gathered_without_bound() {
     let dir = tempfile::tempdir().unwrap();
     let store = ChunkStore::open(config(dir.path())).unwrap();

@@ -18,9 +18,13 @@ const FEW_ROWS: usize = 256;
 /// Beyond that, an index must exclude all but the rows of a batch divided by this number. Otherwise testing whole columns is faster.
 const FOUND_SHARE: usize = 12;
 
-/// The terms of a predicate that the search decides: ranges first, then lists by their length.
 #[derive(Debug)]
-pub(super) struct RowSearch(Vec<SearchTerm>);
+pub(super) struct RowSearch {
+    /// The terms of a predicate that the search decides: ranges first, then lists by their length.
+    terms: Vec<SearchTerm>,
+    /// The columns that must be NULL, which excludes batches without one.
+    null_columns: Vec<String>,
+}
 
 #[derive(Debug)]
 struct SearchTerm {
@@ -43,24 +47,31 @@ enum WantedValues {
 
 impl RowSearch {
     pub(super) fn new(terms: &[Term]) -> Self {
+        let of_nulls = terms.iter().filter(|term| term.test == Test::IsNull);
+        let null_columns = of_nulls.map(|term| term.column.clone()).collect();
         let terms = terms.iter().enumerate().filter_map(|(at, term)| SearchTerm::new(at, term));
         let mut terms: Vec<SearchTerm> = terms.collect();
         terms.sort_by_key(|term| term.hashes.len());
-        Self(terms)
+        Self { terms, null_columns }
     }
 
     /// Returns the positions in the predicate of the terms that [`RowSearch::find_rows`] decides for a batch.
     pub(super) fn decided_terms(&self, batch: &PartBatch) -> Vec<usize> {
-        let decided = self.0.iter().filter(|term| term.column_in(batch).is_some());
+        let decided = self.terms.iter().filter(|term| term.column_in(batch).is_some());
         decided.map(|term| term.position).collect()
     }
 
     /// Returns the rows that pass these terms, in order; `None` if they may be many.
     pub(super) fn find_rows(&self, batch: &PartBatch) -> Option<Vec<u32>> {
+        let mut columns =
+            self.null_columns.iter().filter_map(|own| batch.rows().column_by_name(own));
+        if columns.any(|values| values.logical_null_count() == 0) {
+            return Some(Vec::new());
+        }
         let count = batch.rows().num_rows();
-        let mut undecided = Vec::with_capacity(self.0.len());
+        let mut undecided = Vec::with_capacity(self.terms.len());
         let mut found = None;
-        for term in &self.0 {
+        for term in &self.terms {
             let Some((position, column)) = term.column_in(batch) else { continue };
             if count > UNINDEXED_ROWS_MAX {
                 let index = batch.part.column_index(batch.number, position);
