@@ -181,7 +181,11 @@ impl<'a> ProgramCompiler<'a> {
             SubqueryKind::Exists => (None, 1),
             SubqueryKind::Quantified { .. } | SubqueryKind::Array(_) => return Some(()),
         };
-        let first = first_rows(std::mem::replace(&mut subquery.relation, Relation::OneRow), rows);
+        let first = first_rows(
+            std::mem::replace(&mut subquery.relation, Relation::OneRow),
+            Vec::new(),
+            rows,
+        );
         let (pipeline, columns) = self.compile(&first, None)?.close(Some(column.as_slice()))?;
         scalar.kind = ScalarKind::Parameter(self.next_parameter());
         self.open.subqueries.push(pipeline);

@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use hypertide_sql::binder::tree::{
-    Cast, ColumnId, Comparison, JoinKind, Relation, Scalar, ScalarKind, comparison_of,
+use hypertide_sql::{
+    binder::tree::{
+        Cast, ColumnId, Comparison, JoinKind, Relation, Scalar, ScalarKind, SortKey, comparison_of,
+    },
+    pg_types::pg_type::PgType,
 };
 
 use super::{
     join_tree::{is_serial, is_volatile},
     key_tests::are_alike,
+    subprogram::first_rows,
 };
 
 /// A condition that compares a column with other values. It rejects NULL, and treats equal values of the column alike.
@@ -132,6 +136,25 @@ pub(super) fn test_below(relation: &mut Relation, column: ColumnId, test: &Scala
         add_filter(place, [test]);
     }
     true
+}
+
+/// Gives a single `min` or `max` of a table's column only the first row in its order, which an index may find.
+pub(super) fn keep_extreme_row(relation: &mut Relation) {
+    let Relation::Aggregate(own) = relation else { return };
+    let ([], [(_, call)]) = (own.keys.as_slice(), own.aggregates.as_slice()) else { return };
+    let (name @ ("min" | "max"), [value], None) =
+        (call.procedure.name, call.arguments.as_slice(), &call.filter)
+    else {
+        return;
+    };
+    let reads_table = matches!(&own.input, Relation::Filter { input, .. } if matches!(**input, Relation::Table(_)));
+    if reads_table && plain_column(value).is_some() {
+        let key =
+            SortKey { expression: value.clone(), descending: name == "max", nulls_first: false };
+        let kind = ScalarKind::IsNotNull(Box::new(value.clone()));
+        add_filter(&mut own.input, [Scalar { kind, pg_type: PgType::BOOL }]);
+        own.input = first_rows(std::mem::replace(&mut own.input, Relation::OneRow), vec![key], 1);
+    }
 }
 
 /// Returns true for a relation that a [`JoinTree`](super::join_tree::JoinTree) takes apart.

@@ -34,6 +34,7 @@ use hypertide_storage::batch::bytes_of;
 
 use super::{
     compiler::{OpenPipeline, ProgramCompiler},
+    condition_moves::keep_extreme_row,
     steps::{JoinSource, Pipeline, ProgramRows, ProgramRun, check_pairs},
 };
 use crate::{
@@ -150,6 +151,7 @@ impl ProgramCompiler<'_> {
     /// Compiles a relation as an operator over the pipelines of its inputs.
     pub(super) fn compile_operator(&mut self, relation: &Relation) -> Option<OpenPipeline> {
         let (mut relation, mut inputs) = (relation.clone(), Vec::new());
+        keep_extreme_row(&mut relation);
         relation.each_input_mut(&mut |input| {
             inputs.push(self.compile(&std::mem::replace(input, Relation::OneRow), None));
         });

@@ -16,7 +16,7 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
         is_volatile_call,
-        tree::{ColumnId, Limit, Relation, Scalar, ScalarKind, Subquery, SubqueryKind},
+        tree::{ColumnId, Limit, Relation, Scalar, ScalarKind, SortKey, Subquery, SubqueryKind},
     },
     pg_types::{catalog::catalog, pg_type::PgType},
 };
@@ -229,8 +229,10 @@ impl ProgramCompiler<'_> {
         let Subquery { relation, kind } = Subquery::clone(subquery);
         let is_array = matches!(kind, SubqueryKind::Array(_));
         let (relation, column, value_of): (_, _, fn(&ProgramRows) -> _) = match kind {
-            SubqueryKind::Value(column) => (first_rows(relation, 2), Some(column), only_value),
-            SubqueryKind::Exists => (first_rows(relation, 1), None, only_value),
+            SubqueryKind::Value(column) => {
+                (first_rows(relation, Vec::new(), 2), Some(column), only_value)
+            }
+            SubqueryKind::Exists => (first_rows(relation, Vec::new(), 1), None, only_value),
             SubqueryKind::Quantified { condition, all } => {
                 let tested =
                     Relation::Map { input: Box::new(relation), add: vec![(id, *condition)] };
@@ -254,16 +256,10 @@ impl ProgramCompiler<'_> {
 }
 
 /// Returns a relation with a LIMIT.
-pub(super) fn first_rows(input: Relation, count: i64) -> Relation {
+pub(super) fn first_rows(input: Relation, order: Vec<SortKey>, count: i64) -> Relation {
     let kind = ScalarKind::Constant(ScalarValue::Int64(Some(count)));
     let fetch = Some(Scalar { kind, pg_type: PgType::INT8 });
-    Relation::Limit(Box::new(Limit {
-        input,
-        order: Vec::new(),
-        skip: None,
-        fetch,
-        with_ties: false,
-    }))
+    Relation::Limit(Box::new(Limit { input, order, skip: None, fetch, with_ties: false }))
 }
 
 /// Returns the form of a type without its modifier, which parameters have.

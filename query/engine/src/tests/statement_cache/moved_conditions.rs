@@ -89,6 +89,14 @@ const QUERIES: &[(&str, &str)] = &[
     ),
     ("* FROM (SELECT id FROM o UNION ALL SELECT id FROM c) s WHERE id = #", "7|99|0"),
     ("* FROM (SELECT id FROM o UNION SELECT id FROM c) s WHERE id < # ORDER BY 1", "43|0|41"),
+    (
+        "id, (SELECT max(customer) FROM o WHERE o.id > c.id * #) FROM c WHERE id < 4 ORDER BY 1",
+        "1|499|1500",
+    ),
+    (
+        "id, (SELECT min(o.id) FROM o WHERE total < c.id + #) FROM c WHERE id < 4 ORDER BY 1",
+        "6|1|9",
+    ),
     // The same, with the keys of earlier rows.
     (
         "c.id, n FROM (SELECT customer, count(*) n FROM o GROUP BY 1) s JOIN c ON c.id = s.customer WHERE c.id IN (#, 3) ORDER BY 1",
