@@ -191,6 +191,10 @@ impl Schema for SessionSchema<'_> {
         }
     }
 
+    fn shows_all_rows(&self, schema: &str, table: &str) -> bool {
+        named_tables::shows_all_rows(self.frame, schema, table)
+    }
+
     fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {
         let found = self.tables.get(&(schema.map(str::to_owned), name.to_owned()))?;
         let Ok(Some(FoundRelation::View(view))) = found else { return None };

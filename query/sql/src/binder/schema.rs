@@ -59,6 +59,11 @@ pub trait Schema {
         Ok(None)
     }
 
+    /// Returns true if the role could read all rows of a table without a view.
+    fn shows_all_rows(&self, _schema: &str, _table: &str) -> bool {
+        true
+    }
+
     /// Finds a view that a user has defined. The binder asks for it before it asks for a table.
     fn view(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<ViewDefinition>> {
         None

@@ -72,19 +72,27 @@ pub(super) async fn look_up(
 
 /// Returns the table of some rows, also of a chunk's, if it has row security now.
 pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Option<&'a Table> {
+    table_of(frame, &rows.schema, &rows.name).filter(|table| is_secured(frame, table))
+}
+
+/// Returns true if the role itself may read all rows of a table or a chunk.
+pub(super) fn shows_all_rows(frame: &Frame, schema: &str, name: &str) -> bool {
+    frame.rights.is_superuser()
+        || table_of(frame, schema, name).is_some_and(|table| {
+            !is_secured(frame, table)
+                && frame.rights.check(Right::Read, Object::Table(table)).is_ok()
+        })
+}
+
+fn table_of<'a>(frame: &'a Frame, schema: &str, name: &str) -> Option<&'a Table> {
     let catalog = &frame.snapshot.defining().catalog;
-    let table = catalog
-        .table_named(&rows.schema, &rows.name)
-        .or_else(|| Some(ChunkRelation::named(catalog, &rows.schema, &rows.name)?.table))?;
-    frame
-        .snapshot
-        .image
-        .catalog
-        .table(table.id)
-        .unwrap_or(table)
-        .security
-        .is_enabled
-        .then_some(table)
+    catalog
+        .table_named(schema, name)
+        .or_else(|| Some(ChunkRelation::named(catalog, schema, name)?.table))
+}
+
+fn is_secured(frame: &Frame, table: &Table) -> bool {
+    frame.snapshot.image.catalog.table(table.id).unwrap_or(table).security.is_enabled
 }
 
 /// Finds computed rows, a relation of the system or one of the catalog. Relations of the system always need the right of the

@@ -9,7 +9,7 @@ use crate::{
     binder::{
         Binder, Origin, is_volatile,
         query_level::Clause,
-        scope::{ItemDefinition, ScopeTable},
+        scope::ScopeTable,
         tree::{
             AggregateCall, ColumnId, Comparison, OutputColumn, ProcedureRef, Relation, Scalar,
             ScalarKind, WindowCall,
@@ -38,8 +38,13 @@ impl Binder<'_> {
         let level = self.facts(table.columns.first()?.id).level;
         let columns = table.columns.iter().map(|own| column(own.id, own.pg_type));
         let columns: Vec<Scalar> = columns.collect();
+        // A view may show the addresses, and hide their keys.
+        let keys = match self.schema.shows_all_rows(&definition.schema, &definition.name) {
+            true => definition.required_columns.as_slice(),
+            false => &[],
+        };
         if !definition.primary_key.is_empty() {
-            return Some(keyed_address(first_number(), &columns, definition));
+            return Some(keyed_address(first_number(), &columns, keys));
         }
         // The number of a changed row is not known.
         let query = self.levels.get(level).filter(|own| own.clause != Clause::Returning)?;
@@ -54,7 +59,7 @@ impl Binder<'_> {
                 number
             }
         };
-        Some(keyed_address(column(number, PgType::INT8), &columns, definition))
+        Some(keyed_address(column(number, PgType::INT8), &columns, keys))
     }
 
     /// Returns the scans that need numbers, once all clauses of the current query are bound.
@@ -130,8 +135,8 @@ fn address(number: Scalar, columns: &[Scalar]) -> Scalar {
     Scalar { kind: ScalarKind::Call(ProcedureRef(&ROW_ADDRESS), arguments), pg_type: PgType::TEXT }
 }
 
-fn keyed_address(number: Scalar, columns: &[Scalar], table: &ItemDefinition) -> Scalar {
-    let keys = table.required_columns.iter().filter_map(|at| columns.get(*at));
+fn keyed_address(number: Scalar, columns: &[Scalar], keys: &[usize]) -> Scalar {
+    let keys = keys.iter().filter_map(|at| columns.get(*at));
     let keys = keys.filter(|own| is_cheap_key(own.pg_type)).take(KEYS_MAX).cloned();
     let arguments = [address(number, columns)].into_iter().chain(keys).collect();
     Scalar {
