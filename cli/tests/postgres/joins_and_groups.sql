@@ -72,3 +72,13 @@ SELECT min(id) OVER (ORDER BY id ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWIN
 SELECT max(level + 0) OVER w, min(time) FILTER (WHERE level > 1) OVER w, cume_dist() OVER w FROM reading x WINDOW w AS (PARTITION BY device, level ORDER BY (-1, device) NOT IN (SELECT level, x.device FROM reading r WHERE -1 >= 1)) ORDER BY 1, 2 LIMIT 3;
 -- The sort below the window leaves out the constant, and the data node groups the texts by numbers.
 SELECT count(*), max(n) FROM (SELECT row_number() OVER (PARTITION BY kind, device, code) AS n FROM (SELECT DISTINCT -1 AS kind, device, code FROM alarm) a) w;
+-- A subquery sees the sign of each outer zero.
+CREATE TABLE zero (time timestamptz NOT NULL, n int, f float8, r real, a float8[]);
+SELECT create_distributed_hypertable('zero', 'time');
+INSERT INTO zero VALUES ('2024-01-01', 1, '-0', 0, '{-0,1}'), ('2024-01-01', 2, 0, '-0', '{0,1}'), ('2024-01-01', 3, NULL, 'NaN', NULL), ('2024-01-01', 4, '-0', 0, '{NULL}');
+SELECT n, (SELECT max(id || ':' || f || ':' || r) FROM device), (SELECT min(id || a::text) FROM device) FROM zero ORDER BY 1;
+SELECT n, (SELECT count(*) || ':' || z.f FROM zero o WHERE o.f = z.f) FROM zero z ORDER BY 1;
+SELECT n, (SELECT max((SELECT min(atan2(f, -d.id - e.id)) FROM device e)) FROM device d) FROM zero ORDER BY 1;
+SELECT n, (SELECT string_agg(e::text, ' ' ORDER BY i) FROM unnest(a) WITH ORDINALITY u (e, i)) FROM zero ORDER BY 1;
+SELECT n, t FROM zero z, LATERAL (SELECT z::text AS t FROM device WHERE id < z.n UNION SELECT f::text) s ORDER BY 1, 2;
+SELECT n, (WITH RECURSIVE s (i, t) AS (SELECT 1, r::text UNION SELECT i + 1, t || f FROM s WHERE i < 3) SELECT max(t) FROM s) FROM zero ORDER BY 1;

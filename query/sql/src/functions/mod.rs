@@ -16,6 +16,7 @@ mod array;
 pub mod call;
 mod datetime;
 mod expression;
+pub(crate) mod float_bits;
 mod function_codec;
 pub(crate) mod fused_calls;
 mod general;
@@ -152,7 +153,7 @@ impl Function {
 }
 
 /// Tables of all families.
-const FAMILIES: [&[&[Function]]; 11] = [
+const FAMILIES: [&[&[Function]]; 12] = [
     aggregate::FUNCTIONS,
     &[aggregate::range_frame::FUNCTIONS, aggregate::promql_steps::FUNCTIONS],
     array::FUNCTIONS,
@@ -162,6 +163,7 @@ const FAMILIES: [&[&[Function]]; 11] = [
     io::FUNCTIONS,
     json::FUNCTIONS,
     number::FUNCTIONS,
+    float_bits::FUNCTIONS,
     text::FUNCTIONS,
     toolkit::FUNCTIONS,
 ];

@@ -13,6 +13,8 @@
 //! domain {d.id, d.limit};  rows of m: d.id is r2.dev, open condition m.v > d.limit
 //! ```
 //!
+//! The distinct values hold floats as [their bits](crate::functions::float_bits), since `-0` and `0` can give different rows.
+//!
 //! A subquery with a volatile function runs for each outer row, so its domain also has the number of that row. One that runs on
 //! demand, and reads no outer column, has a constant as its domain: one value if an outer row passes the guards, and else none.
 
@@ -41,7 +43,12 @@ use super::{
 use crate::{
     Error,
     binder::tree::{Cast, ColumnId, Comparison, Relation, Scalar, ScalarKind},
-    functions::{call::key_kernel, find_function, kernel_udf},
+    functions::{
+        call::key_kernel,
+        find_function,
+        float_bits::{same_bits, without_floats},
+        kernel_udf,
+    },
     pg_types::pg_type::PgType,
 };
 
@@ -64,6 +71,19 @@ pub(super) struct Domain {
 struct OuterColumn {
     id: ColumnId,
     column: Column,
+    /// As in [`DomainColumn`], if the column is one of an enclosing domain.
+    bits_of: Option<DataType>,
+}
+
+impl OuterColumn {
+    /// Returns the value in the form in which a column of inner rows holds it.
+    fn in_form_of(&self, inner: &DomainColumn) -> Expr {
+        let held = Expr::Column(self.column.clone());
+        match (&self.bits_of, &inner.bits_of) {
+            (None, Some(floats)) => same_bits(held, without_floats(floats)),
+            _ => held,
+        }
+    }
 }
 
 /// Column of inner rows that tells to which value of an outer column they belong.
@@ -76,9 +96,24 @@ pub(super) struct DomainColumn {
     /// `None` if the column holds exactly the outer value. Otherwise it holds the comparable form of this expression over the
     /// outer column, which is the same for several outer values, such as 1.0 and 1.00.
     compared: Option<Scalar>,
+    /// The type of the outer value, if the column holds its floats as bits.
+    bits_of: Option<DataType>,
 }
 
 impl DomainColumn {
+    const fn exact(column: Column, bits_of: Option<DataType>) -> Self {
+        Self { column, never_null: false, compared: None, bits_of }
+    }
+
+    /// Returns the outer value of an exact column.
+    pub(super) fn value(&self) -> Expr {
+        let held = Expr::Column(self.column.clone());
+        match &self.bits_of {
+            Some(floats) => same_bits(held, floats.clone()),
+            None => held,
+        }
+    }
+
     /// Returns true if the column holds the outer value itself.
     pub(super) const fn is_exact(&self) -> bool {
         self.compared.is_none()
@@ -147,9 +182,10 @@ impl Lowering<'_> {
         }
 
         let column = |id: &ColumnId| {
-            let own = rows.columns.get(id);
-            let outer = || rows.domain.get(&domain.position(*id)?).map(|outer| &outer.column);
-            Some(OuterColumn { id: *id, column: own.or_else(outer)?.clone() })
+            let own = rows.columns.get(id).map(|own| DomainColumn::exact(own.clone(), None));
+            let outer = || rows.domain.get(&domain.position(*id)?).cloned();
+            let DomainColumn { column, bits_of, .. } = own.or_else(outer)?;
+            Some(OuterColumn { id: *id, column, bits_of })
         };
         let columns: Vec<_> = wanted.iter().filter_map(column).collect();
         let read = columns.iter().map(|outer| &outer.column);
@@ -202,8 +238,9 @@ impl Lowering<'_> {
             let digest = digest_of(id);
             digests.push(self.outer_value(rows, &digest, domain)?.alias(&name));
             let column = Column::new_unqualified(name);
+            let compared = Some(digest);
             rows.domain
-                .insert(at, DomainColumn { column, never_null: true, compared: Some(digest) });
+                .insert(at, DomainColumn { column, never_null: true, compared, bits_of: None });
         }
         Ok(digests)
     }
@@ -225,16 +262,18 @@ impl Lowering<'_> {
         };
         domain.read.set(true);
         let source = Rows::new(source, BTreeMap::new()).filter(domain.guards.clone())?.plan;
-        let names: Vec<_> = domain.columns.iter().map(|_| self.column_name()).collect();
-        let values = domain.columns.iter().zip(&names);
-        let values = values.map(|(outer, name)| Expr::Column(outer.column.clone()).alias(name));
-        let plan = Distinct::All(Arc::new(project(source, values.collect())?));
+        let (mut values, mut columns) = (Vec::new(), DomainColumns::new());
+        for (at, outer) in domain.columns.iter().enumerate() {
+            let name = self.column_name();
+            let floats = domain.source.data_type(&outer.column).filter(has_floats);
+            let column = Column::new_unqualified(&name);
+            let known = DomainColumn::exact(column, outer.bits_of.clone().or(floats));
+            values.push(outer.in_form_of(&known).alias(name));
+            columns.insert(at, known);
+        }
+        let plan = Distinct::All(Arc::new(project(source, values)?));
         let mut rows = Rows::new(LogicalPlan::Distinct(plan), BTreeMap::new());
-        let column = |name| {
-            let column = Column::new_unqualified(name);
-            DomainColumn { column, never_null: false, compared: None }
-        };
-        rows.domain = names.into_iter().map(column).enumerate().collect();
+        rows.domain = columns;
         Ok(rows)
     }
 
@@ -323,7 +362,9 @@ impl Lowering<'_> {
         for ((at, equation), value) in equations.iter().zip(values) {
             let column = domain.columns.get(*at).map(|outer| &outer.column);
             let outer_type = column.and_then(|column| domain.source.data_type(column));
-            let same = equation.is_exact() && outer_type == Some(rows.data_type(&value)?);
+            let own_type = rows.data_type(&value)?;
+            let same =
+                equation.is_exact() && !has_floats(&own_type) && outer_type == Some(own_type);
             exact.push(same);
             exprs.push(match same {
                 true => value,
@@ -335,7 +376,8 @@ impl Lowering<'_> {
         let known = known.collect();
         for (((at, equation), column), exact) in equations.into_iter().zip(columns).zip(exact) {
             let compared = (!exact).then(|| equation.outer.clone());
-            rows.domain.insert(at, DomainColumn { column, never_null: true, compared });
+            rows.domain
+                .insert(at, DomainColumn { column, never_null: true, compared, bits_of: None });
         }
         Ok((rows.filter(known)?, rest))
     }
@@ -374,15 +416,14 @@ impl Lowering<'_> {
         for (at, known) in &inner.domain {
             let Some(column) = domain.columns.get(*at) else { continue };
             let inner_column = Expr::Column(known.column.clone());
-            let column = Expr::Column(column.column.clone());
+            let column = column.in_form_of(known);
             conditions.extend(match &known.compared {
                 None if known.never_null => vec![column.eq(inner_column)],
                 None => null_safe_equal((outer, column), (inner, inner_column))?,
                 Some(compared) => {
                     let mut holder = outer.clone();
                     let own = |(at, one): (usize, &OuterColumn)| {
-                        let column = one.column.clone();
-                        (at, DomainColumn { column, never_null: false, compared: None })
+                        (at, DomainColumn::exact(one.column.clone(), one.bits_of.clone()))
                     };
                     holder.domain = domain.columns.iter().enumerate().map(own).collect();
                     vec![self.outer_value(&holder, compared, domain)?.eq(inner_column)]
@@ -419,13 +460,14 @@ impl<'s> Equation<'s> {
         })
     }
 
-    /// Returns true if equal values of the type also look the same, so that the inner one can replace the outer one. Zeros of
-    /// both signs do not.
+    /// Returns true if equal values without floats also look the same, so that the inner one can replace the outer one.
     fn is_exact(&self) -> bool {
-        let of = PgType::of(self.inner.pg_type.oid);
-        let plain = matches!(self.outer.kind, ScalarKind::Column(_));
-        plain && ![PgType::FLOAT4, PgType::FLOAT8].contains(&of) && key_kernel(of).is_none()
+        matches!(self.outer.kind, ScalarKind::Column(_)) && key_kernel(self.inner.pg_type).is_none()
     }
+}
+
+fn has_floats(data_type: &DataType) -> bool {
+    without_floats(data_type) != *data_type
 }
 
 fn digest_of(id: ColumnId) -> Scalar {

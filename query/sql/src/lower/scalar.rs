@@ -16,7 +16,7 @@ use super::{
     Lowering,
     connectives::{conjunction, disjunction},
     constant_value,
-    domain::Domain,
+    domain::{Domain, DomainColumn},
     nesting::{flat_case, flat_coalesce, is_deep},
     rows::Rows,
 };
@@ -93,8 +93,7 @@ impl Scope<'_> {
         Ok(fuse_calls(match &scalar.kind {
             ScalarKind::Column(id) => match self.domain.position(*id) {
                 Some(at) => {
-                    let column = self.rows.domain.get(&at).map(|outer| outer.column.clone());
-                    let column = column.map(Expr::Column);
+                    let column = self.rows.domain.get(&at).map(DomainColumn::value);
                     column.ok_or_else(|| Error::of("XX000", "an outer column has no source"))?
                 }
                 None => self.rows.column(*id)?,

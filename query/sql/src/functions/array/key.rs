@@ -13,7 +13,6 @@ use arrow::{
     datatypes::{DataType, Field, Float32Type, Float64Type},
     row::{RowConverter, SortField},
 };
-use datafusion::common::float_semantics::normalize_floats;
 use sha2::{Digest as _, Sha256};
 
 use super::element::{ArrayElements, list_of};
@@ -146,9 +145,9 @@ fn sort_key(args: &Arguments) -> Result<ArrayRef, Error> {
     Ok(Arc::new(joined_keys(&columns, &options.collect::<Vec<_>>())?))
 }
 
-/// Returns a short key that is never NULL, and equal for the values that DataFusion puts into one group. It has no order.
+/// Returns a short key that is never NULL, and equal for values with the same bits. It has no order.
 fn value_digest(args: &Arguments) -> Result<ArrayRef, Error> {
-    let values = normalize_floats(&args.array(0)?);
+    let values = args.array(0)?;
     let converter = RowConverter::new(vec![SortField::new(values.data_type().clone())])?;
     let rows = converter.convert_columns(&[values])?;
     Ok(Arc::new(BinaryArray::from_iter_values(rows.iter().map(Sha256::digest))))
