@@ -58,8 +58,13 @@ impl Session {
 
     /// Returns the role whose rights apply.
     pub(crate) fn current_user(&self) -> &str {
+        self.routine_role().unwrap_or_else(|| self.client_role())
+    }
+
+    /// Returns the current user of the client's own statement, also within routines that have the rights of another role.
+    pub(crate) fn client_role(&self) -> &str {
         let chosen = self.settings.get(ROLE).filter(|name| *name != NO_ROLE);
-        self.routine_role().or(chosen).unwrap_or_else(|| self.session_user())
+        chosen.unwrap_or_else(|| self.session_user())
     }
 
     /// Returns the rights of the current user by this catalog image.

@@ -11,7 +11,7 @@ use hypertide_meta::catalog::{Relation, Table};
 use hypertide_planner::{chosen_chunks::ChosenChunks, stored_table::StoredTable};
 use hypertide_runtime::{
     Error,
-    access::{Object, Right},
+    access::{Object, Right, Rights},
 };
 use hypertide_sql::{
     binder::schema::{ColumnDefinition, TableDefinition, ViewDefinition},
@@ -75,12 +75,12 @@ pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Opt
     table_of(frame, &rows.schema, &rows.name).filter(|table| is_secured(frame, table))
 }
 
-/// Returns true if the role itself may read all rows of a table or a chunk.
+/// Returns true if the client's role may read all rows of a table or a chunk. So a statement and its routines get one answer.
 pub(super) fn shows_all_rows(frame: &Frame, schema: &str, name: &str) -> bool {
-    frame.rights.is_superuser()
+    let rights = Rights::of_name(&frame.snapshot.image, &frame.facts.client_role);
+    rights.is_superuser()
         || table_of(frame, schema, name).is_some_and(|table| {
-            !is_secured(frame, table)
-                && frame.rights.check(Right::Read, Object::Table(table)).is_ok()
+            !is_secured(frame, table) && rights.allows(Right::Read, Object::Table(table))
         })
 }
 

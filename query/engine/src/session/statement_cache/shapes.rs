@@ -64,8 +64,8 @@ pub(super) enum TextKind {
 /// The facts that the binder takes from a session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct BindingContext {
-    /// Login role, session user and current user.
-    roles: [String; 3],
+    /// Login role, session user, the client's role and current user.
+    roles: [String; 4],
     scope: CatalogScope,
     search_path: Option<String>,
     style: TextStyle,
@@ -115,8 +115,8 @@ impl Hash for BindingContext {
     }
 }
 
-fn roles_of(session: &Session) -> [&str; 3] {
-    [&session.login.user, session.session_user(), session.current_user()]
+fn roles_of(session: &Session) -> [&str; 4] {
+    [&session.login.user, session.session_user(), session.client_role(), session.current_user()]
 }
 
 impl StatementKey {
@@ -187,7 +187,7 @@ impl<'a> StatementShapes<'a> {
     /// Returns the shape of the statement that a constraint runs in this frame.
     pub(crate) fn of_constraint(frame: &Frame, sql: &'a str, ast: &'a Ast) -> Option<Self> {
         let context = BindingContext {
-            roles: ["", "", frame.rights.name()].map(str::to_owned),
+            roles: ["", "", &frame.facts.client_role, frame.rights.name()].map(str::to_owned),
             scope: frame.engine.scope(),
             search_path: frame.facts.settings.get("search_path").map(str::to_owned),
             style: frame.text_style(),

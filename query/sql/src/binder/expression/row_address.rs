@@ -38,7 +38,7 @@ impl Binder<'_> {
         let level = self.facts(table.columns.first()?.id).level;
         let columns = table.columns.iter().map(|own| column(own.id, own.pg_type));
         let columns: Vec<Scalar> = columns.collect();
-        // A view may show the addresses, and hide their keys.
+        // A view or a routine may show the addresses, and hide their keys.
         let keys = match self.schema.shows_all_rows(&definition.schema, &definition.name) {
             true => definition.required_columns.as_slice(),
             false => &[],
