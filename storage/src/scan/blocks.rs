@@ -55,6 +55,11 @@ pub(super) trait RowChoice {
     /// Returns the name of that column; `None` if the choice needs none.
     fn by(&self) -> Option<&str>;
 
+    /// Returns true if it would exclude none of so few rows, whatever their values.
+    fn keeps_all(&self, _rows: usize) -> bool {
+        false
+    }
+
     /// Selects the useful rows among the remaining ones. `values` is the column that [`RowChoice::by`] names.
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer;
 }
@@ -245,7 +250,8 @@ impl Blocks {
         self.leave_out_deleted(place, (&mut left, &decoded), stats)?;
         self.filter_stored_texts(place, &mut left, &mut decoded, stats)?;
         let is_chosen = choice.is_some();
-        if let Some(choice) = choice.filter(|_| left.count() > 0) {
+        if let Some(choice) = choice.filter(|own| left.count() > 0 && !own.keeps_all(left.count()))
+        {
             let values = self.deciding(place, choice.by(), &mut decoded, stats)?;
             left.and(&choice.useful(&left.bits(), values.as_ref()));
         }

@@ -58,6 +58,10 @@ impl RowChoice for BestRows {
         Some(&self.top.column)
     }
 
+    fn keeps_all(&self, rows: usize) -> bool {
+        rows < self.top.rows
+    }
+
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let Top { descending, rows, .. } = self.top;
         let values = NumberColumn::of(values.expect("the choice has a column"));

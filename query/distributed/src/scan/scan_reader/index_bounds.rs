@@ -10,7 +10,7 @@ use arrow::{
     compute::{SortOptions, filter_record_batch},
 };
 use datafusion::error::Result;
-use hypertide_proto::predicate::Test;
+use hypertide_proto::{predicate::Test, schema::Column};
 use hypertide_storage::{IndexKey, IndexLookup, Scan, TupleOrder, passing};
 
 use super::{Reader, store_error};
@@ -82,9 +82,12 @@ impl Reader {
         let column = self.spec.columns.iter().find(|own| own.name == order.column);
         let Some((column, wanted)) = column.zip(order.rows) else { return Ok(None) };
         let range = self.range_of(&Arc::new(ExpressionKey::of_column(column)))?;
-        let mut guesses = BoundGuesses::new(wanted, order.descending);
+        let read = self.spec_of_columns(vec![column.clone()], chunk);
+        let is_filtered = !self.spec.text_conditions.is_empty()
+            || self.spec.predicate.terms.iter().any(|own| own.column != column.name);
+        let mut guesses = BoundGuesses::new(wanted, is_filtered, order.descending);
         while let Some(test) = guesses.next(scan, &range) {
-            let spec = self.spec.with_test(&column.name, test.clone());
+            let spec = read.with_test(&column.name, test.clone());
             let mut probe = self.filtered_scan(&spec, chunk, None)?.limit(wanted as u64);
             let found = probe.try_fold(0, |found, rows| rows.map(|rows| found + rows.num_rows()));
             if found.map_err(store_error)? == wanted {
@@ -140,7 +143,7 @@ impl Reader {
         scan: &mut Scan,
         chunk: &ScannedChunk,
     ) -> Result<bool> {
-        let mut guesses = BoundGuesses::new(order.rows, descending);
+        let mut guesses = BoundGuesses::new(order.rows, true, descending);
         while let Some(test) = guesses.next(scan, range) {
             let (mut shorter, mut found) = (range.clone(), 0);
             shorter.tests.push(test.clone());
@@ -177,8 +180,12 @@ impl Reader {
         let columns =
             keys.iter().map(|(key, _)| &key.value).chain(tested).flat_map(|own| &own.columns);
         let columns: BTreeMap<_, _> = columns.map(|own| (own.stored_name(), own)).collect();
+        self.spec_of_columns(columns.into_values().cloned().collect(), chunk)
+    }
+
+    fn spec_of_columns(&self, columns: Vec<Column>, chunk: &ScannedChunk) -> ScanSpec {
         let mut spec = ScanSpec {
-            columns: columns.into_values().cloned().collect(),
+            columns,
             ids: BTreeSet::new(),
             unconverted: BTreeSet::new(),
             members: BTreeMap::new(),
@@ -201,8 +208,10 @@ struct BoundGuesses {
 }
 
 impl BoundGuesses {
-    const fn new(wanted: usize, descending: bool) -> Self {
-        Self { count: wanted.saturating_mul(2), descending, last: None }
+    /// Each row may lie in a block of its own, so the first guess has a reserve only if conditions may exclude rows.
+    const fn new(wanted: usize, is_filtered: bool, descending: bool) -> Self {
+        let count = if is_filtered { wanted.saturating_mul(2) } else { wanted };
+        Self { count, descending, last: None }
     }
 
     /// Returns the next bound of a range. Ties give several numbers the same one, whose probe would read the same rows.
