@@ -8,6 +8,7 @@
 use std::cmp::Ordering;
 
 use hypertide_proto::predicate::{Test, Value};
+use hypertide_sql::functions::regex_prefix;
 
 /// Greatest number of tests and branches in an OR.
 const PARTS_MAX: usize = 4096;
@@ -20,6 +21,7 @@ pub(crate) struct OrBranches<T>(pub(crate) Vec<Vec<T>>);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PrefixMatch {
     Like,
+    Regex,
     StartsWith,
 }
 
@@ -111,6 +113,7 @@ impl PrefixMatch {
     pub(crate) fn of_kernel(name: &str) -> Option<Self> {
         match name {
             "textlike" => Some(Self::Like),
+            "textregexeq" => Some(Self::Regex),
             "text_starts_with" => Some(Self::StartsWith),
             _ => None,
         }
@@ -118,23 +121,35 @@ impl PrefixMatch {
 
     /// Returns tests that all matching texts pass.
     pub(crate) fn tests(self, argument: &str) -> Vec<Test> {
-        let (mut prefix, mut rest) = (String::new(), argument.chars());
-        loop {
-            match (self, rest.next()) {
-                (Self::Like, None) => return vec![Test::In(vec![Value::Text(prefix)])],
-                (Self::Like, Some('%' | '_')) | (Self::StartsWith, None) => break,
-                (Self::Like, Some('\\')) => match rest.next() {
-                    Some(escaped) => prefix.push(escaped),
-                    None => break,
-                },
-                (_, Some(character)) => prefix.push(character),
-            }
-        }
+        let prefix = match self {
+            Self::Like => match like_prefix(argument) {
+                (whole, true) => return vec![Test::In(vec![Value::Text(whole)])],
+                (prefix, false) => prefix,
+            },
+            Self::Regex => regex_prefix(argument),
+            Self::StartsWith => argument.to_owned(),
+        };
         let mut end = prefix.trim_end_matches(char::MAX).to_owned();
         let next = end.pop().and_then(|last| (last..=char::MAX).nth(1));
         let upper = next.map(|next| Test::Lt(Value::Text(format!("{end}{next}"))));
         let lower = (!prefix.is_empty()).then_some(Test::GtEq(Value::Text(prefix)));
         lower.into_iter().chain(upper).collect()
+    }
+}
+
+/// Returns the characters before the first wildcard of a pattern, and true if it has none.
+fn like_prefix(pattern: &str) -> (String, bool) {
+    let (mut prefix, mut rest) = (String::new(), pattern.chars());
+    loop {
+        match rest.next() {
+            None => return (prefix, true),
+            Some('%' | '_') => return (prefix, false),
+            Some('\\') => match rest.next() {
+                Some(escaped) => prefix.push(escaped),
+                None => return (prefix, false),
+            },
+            Some(character) => prefix.push(character),
+        }
     }
 }
 
@@ -156,6 +171,14 @@ mod tests {
             (PrefixMatch::StartsWith, "%\u{10ffff}", "v >= '%\u{10ffff}' and v < '&'"),
             (PrefixMatch::StartsWith, "\u{10ffff}", "v >= '\u{10ffff}'"),
             (PrefixMatch::StartsWith, "", "true"),
+            (PrefixMatch::Regex, r"^(a\.[b])(?:c|d)", "v >= 'a.b' and v < 'a.c'"),
+            (PrefixMatch::Regex, "^ab(?#c)*", "v >= 'a' and v < 'b'"),
+            (PrefixMatch::Regex, "(?i)^1a", "v >= '1' and v < '2'"),
+            (PrefixMatch::Regex, "^ab|c", "true"),
+            (PrefixMatch::Regex, "(?n)^ab", "true"),
+            (PrefixMatch::Regex, "(^)?ab", "true"),
+            (PrefixMatch::Regex, "ab", "true"),
+            (PrefixMatch::Regex, "^ab(", "true"),
         ] {
             let terms =
                 kind.tests(argument).into_iter().map(|test| Term { column: "v".into(), test });

@@ -42,6 +42,7 @@ pub use fused_calls::{
     numeric_chains::{fuse_numeric_calls, read_stored_numeric},
     short_operand::short_operand,
 };
+pub use text::regex_prefix;
 pub use text_runs::long_runs;
 pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};
 

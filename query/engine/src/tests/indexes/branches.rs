@@ -45,6 +45,8 @@ fn plans_name_the_indexes_of_other_spellings_and_read_few_blocks() {
             // The rows between two sampled texts may lie in any block.
             3,
         ),
+        ("id FROM w WHERE name ~ '^N220[0-5]$' ORDER BY 1", "by_name", 3),
+        ("id FROM w WHERE name SIMILAR TO 'N220(1|2)' ORDER BY 1", "by_name", 3),
         ("min(a) FROM w WHERE a > 7", "by_pair", 1),
         ("max(a) FROM w WHERE a < 90", "by_pair", 1),
     ] {
@@ -63,7 +65,7 @@ fn plans_name_the_indexes_of_other_spellings_and_read_few_blocks() {
 }
 
 fn random_condition(depth: u32, below: &mut impl FnMut(u64) -> u64) -> String {
-    const FORMS: [&str; 14] = [
+    const FORMS: [&str; 15] = [
         "a = #",
         "a IN (#, NULL, 2000)",
         "a BETWEEN # AND # + 4",
@@ -72,6 +74,7 @@ fn random_condition(depth: u32, below: &mut impl FnMut(u64) -> u64) -> String {
         "(a, b, id) < (#, 1, 9)",
         "name LIKE 'N#%'",
         "lower(name) LIKE 'n_#'",
+        "name ~ '^N#1?$'",
         "code LIKE '# %'",
         "code = '#'",
         "name IS NULL",

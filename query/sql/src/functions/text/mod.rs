@@ -22,6 +22,7 @@ mod type_cast;
 #[cfg(test)]
 mod tests;
 
+pub use self::pattern::regex_prefix;
 use super::Function;
 #[cfg(test)]
 pub(super) use tests::check_calls;

@@ -105,6 +105,16 @@ impl Regex {
     }
 }
 
+/// Returns the beginning of all texts that match a pattern. It is empty for an invalid one, whose error the match reports.
+#[must_use]
+pub fn regex_prefix(pattern: &str) -> String {
+    let mut prefix = None;
+    if let Ok(parsed) = parser::parse(pattern, Options::default()) {
+        parsed.syntax.extend_prefix(&mut prefix);
+    }
+    prefix.unwrap_or_default()
+}
+
 /// Iterator over the matches in a text.
 pub(super) struct Matches<'a> {
     regex: &'a mut Regex,

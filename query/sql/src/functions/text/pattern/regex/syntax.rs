@@ -44,6 +44,27 @@ impl Syntax {
             Self::Empty | Self::OneOf(_) | Self::Position(_) | Self::Lookaround(_) => false,
         }
     }
+
+    /// Appends the characters that must follow the start of the text, which turns `None` into a prefix. Returns true if the
+    /// expression matches nothing else.
+    pub(super) fn extend_prefix(&self, prefix: &mut Option<String>) -> bool {
+        match (self, prefix.as_mut()) {
+            (Self::Sequence(all), _) => all.iter().all(|own| own.extend_prefix(prefix)),
+            (Self::Group(_, inner), _) => inner.extend_prefix(prefix),
+            (Self::Position(Position::TextStart), None) => {
+                *prefix = Some(String::new());
+                true
+            }
+            (Self::OneOf(set), Some(text)) => match set.class.ranges() {
+                [only] if only.start() == only.end() => {
+                    text.push(only.start());
+                    true
+                }
+                _ => false,
+            },
+            _ => false,
+        }
+    }
 }
 
 /// Set of characters with a fast test for ASCII.
