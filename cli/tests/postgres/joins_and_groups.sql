@@ -82,3 +82,5 @@ SELECT n, (SELECT max((SELECT min(atan2(f, -d.id - e.id)) FROM device e)) FROM d
 SELECT n, (SELECT string_agg(e::text, ' ' ORDER BY i) FROM unnest(a) WITH ORDINALITY u (e, i)) FROM zero ORDER BY 1;
 SELECT n, t FROM zero z, LATERAL (SELECT z::text AS t FROM device WHERE id < z.n UNION SELECT f::text) s ORDER BY 1, 2;
 SELECT n, (WITH RECURSIVE s (i, t) AS (SELECT 1, r::text UNION SELECT i + 1, t || f FROM s WHERE i < 3) SELECT max(t) FROM s) FROM zero ORDER BY 1;
+-- The sort leaves out the constant, which a later plan no longer shows.
+SELECT * FROM device d JOIN (SELECT coalesce(id, 1) i, coalesce(id, 2) w, site FROM device) x ON x.site = d.site WHERE x.w = 1 AND x.i < 4 ORDER BY 1, 3, 4, 5, 6 LIMIT 4;

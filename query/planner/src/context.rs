@@ -56,8 +56,8 @@ use super::{
     gap_fill::GapFillPlanner,
     plan_cache::PlanCache,
     rules::{
-        JoinSpilling, PhysicalRule, all_rules, allow_spilling, own_rules, prepare_expressions,
-        search_ranges, speed_up_windows, yield_in_joins,
+        JoinSpilling, PhysicalRule, all_rules, allow_spilling, last_local_rule, own_rules,
+        prepare_expressions, search_ranges, speed_up_windows, yield_in_joins,
     },
 };
 
@@ -158,7 +158,8 @@ impl QueryContext {
         plan: &LogicalPlan,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let count = self.setup.all_rules.len() - self.setup.own_rules.len();
-        let rules = self.setup.all_rules.iter().take(count).cloned().collect();
+        let rules =
+            self.setup.all_rules.iter().take(count).cloned().chain([last_local_rule()]).collect();
         Self { rules, ..self.clone() }.plan_operators(plan).await
     }
 

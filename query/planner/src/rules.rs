@@ -17,6 +17,7 @@ mod join_order;
 mod join_parts;
 mod json_members;
 mod lazy_coalesce;
+mod lost_orders;
 mod merge_by_time;
 mod nan_comparison;
 mod partial_merge;
@@ -110,6 +111,11 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         PlanRewrite("yield_in_joins", yield_in_joins),
     ];
     rules.into_iter().map(|rule| Arc::new(rule) as PhysicalRule).collect()
+}
+
+/// Returns the rule that lets a plan pass DataFusion's last check without [`own_rules`].
+pub(crate) fn last_local_rule() -> PhysicalRule {
+    Arc::new(PlanRewrite("restore_orders", lost_orders::restore_orders))
 }
 
 /// A physical plan, or a part of one.

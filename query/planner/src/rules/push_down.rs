@@ -20,18 +20,16 @@ use std::sync::Arc;
 
 use datafusion::{
     error::Result,
-    physical_expr::{OrderingRequirements, expressions::UnKnownColumn},
+    physical_expr::expressions::UnKnownColumn,
     physical_plan::{
         ExecutionPlan, ExecutionPlanProperties, Partitioning,
-        coalesce_partitions::CoalescePartitionsExec,
-        limit::GlobalLimitExec,
-        repartition::RepartitionExec,
-        sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
+        coalesce_partitions::CoalescePartitionsExec, limit::GlobalLimitExec,
+        repartition::RepartitionExec, sorts::sort_preserving_merge::SortPreservingMergeExec,
     },
 };
 use hypertide_distributed::{ChunkScanExec, ExchangeExec, RemoteFragmentExec};
 
-use super::{Plan, column_source::all_operators, with_inputs};
+use super::{Plan, column_source::all_operators, lost_orders::sorted_as, with_inputs};
 
 /// One push-down step: returns the replacement of a plan node, or `None` if the step does not apply.
 type Step = fn(&Plan) -> Result<Option<Plan>>;
@@ -102,19 +100,6 @@ fn push_operators(planned: &Plan, is_reduced: Option<bool>) -> Result<Plan> {
 fn limits_can_travel(node: &Plan) -> bool {
     let skip = node.downcast_ref::<GlobalLimitExec>().map_or(0, GlobalLimitExec::skip);
     u32::try_from(skip.saturating_add(node.fetch().unwrap_or(0))).is_ok()
-}
-
-/// Sorts an input that no longer shows the order which the operator above requires. DataFusion leaves out sorts by columns
-/// that it has found to be constant, and a fragment does not always pass that knowledge on.
-fn sorted_as(required: Option<OrderingRequirements>, input: Plan) -> Result<Plan> {
-    match required.map(OrderingRequirements::into_single) {
-        Some(order)
-            if !input.equivalence_properties().ordering_satisfy_requirement(order.clone())? =>
-        {
-            Ok(Arc::new(SortExec::new(order.into(), input).with_preserve_partitioning(true)))
-        }
-        _ => Ok(input),
-    }
 }
 
 /// Restores the hash partitions that an input was planned with. A fragment has one partition for each data node instead.
