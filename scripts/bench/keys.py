@@ -98,6 +98,8 @@ LOADS = [
     KeyLoad("two rows by an OR of two indexes", "SELECT * FROM customers WHERE id = :k / 2 OR lower(email) = 'user:k@example.com'"),
     KeyLoad("the 10 rows after a pair of values", "SELECT * FROM orders WHERE (customer, id) > (:k / 20, :k) ORDER BY customer, id LIMIT 10"),
     KeyLoad("the 10 newest rows of a join", "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
+    KeyLoad("a row by `ctid`", "SELECT * FROM customers WHERE ctid IN (SELECT ctid FROM customers WHERE id = :k)"),
+    KeyLoad("a row by the prefix of a regular expression", "SELECT * FROM customers WHERE lower(email) ~ '^user:k@'"),
     KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",
             "UPDATE tasks SET state = 'done' WHERE id = "
             "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),

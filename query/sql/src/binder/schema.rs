@@ -59,7 +59,7 @@ pub trait Schema {
         Ok(None)
     }
 
-    /// Returns true if the client's role could read all rows of a table without a view.
+    /// Returns true if all who see the results could read all rows of a table without a view.
     fn shows_all_rows(&self, _schema: &str, _table: &str) -> bool {
         true
     }

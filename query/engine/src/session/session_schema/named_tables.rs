@@ -75,13 +75,18 @@ pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Opt
     table_of(frame, &rows.schema, &rows.name).filter(|table| is_secured(frame, table))
 }
 
-/// Returns true if the client's role may read all rows of a table or a chunk. So a statement and its routines get one answer.
+/// Returns true if a table or a chunk has no row security, and both the current role and the client's may read it. Either role may
+/// see what the statement computes.
 pub(super) fn shows_all_rows(frame: &Frame, schema: &str, name: &str) -> bool {
-    let rights = Rights::of_name(&frame.snapshot.image, &frame.facts.client_role);
-    rights.is_superuser()
-        || table_of(frame, schema, name).is_some_and(|table| {
-            !is_secured(frame, table) && rights.allows(Right::Read, Object::Table(table))
-        })
+    table_of(frame, schema, name).is_some_and(|table| {
+        let may_read = |role: &str| {
+            let rights = Rights::of_name(&frame.snapshot.image, role);
+            rights.check(Right::Read, Object::Table(table)).is_ok()
+        };
+        !is_secured(frame, table)
+            && may_read(frame.rights.name())
+            && may_read(&frame.facts.client_role)
+    })
 }
 
 fn table_of<'a>(frame: &'a Frame, schema: &str, name: &str) -> Option<&'a Table> {
