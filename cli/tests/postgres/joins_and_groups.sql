@@ -84,3 +84,15 @@ SELECT n, t FROM zero z, LATERAL (SELECT z::text AS t FROM device WHERE id < z.n
 SELECT n, (WITH RECURSIVE s (i, t) AS (SELECT 1, r::text UNION SELECT i + 1, t || f FROM s WHERE i < 3) SELECT max(t) FROM s) FROM zero ORDER BY 1;
 -- The sort leaves out the constant, which a later plan no longer shows.
 SELECT * FROM device d JOIN (SELECT coalesce(id, 1) i, coalesce(id, 2) w, site FROM device) x ON x.site = d.site WHERE x.w = 1 AND x.i < 4 ORDER BY 1, 3, 4, 5, 6 LIMIT 4;
+-- The padding of char(n) does not count, although a tab is less than a blank.
+CREATE TABLE padded (time timestamptz NOT NULL, n int, a char(3), b char(3));
+SELECT create_distributed_hypertable('padded', 'time');
+INSERT INTO padded VALUES ('2024-01-01', 1, E'a\t', 'a'), ('2024-01-02', 2, 'a', E'a\n'), ('2024-01-03', 3, '', E'\t'), ('2024-01-04', 4, 'a', 'a'), ('2024-01-05', 5, E'\t', NULL);
+SELECT n FROM padded ORDER BY a, n;
+SELECT n FROM padded WHERE n <> 4 ORDER BY a DESC LIMIT 2;
+SELECT n, a < b AS less, a >= b AS at_least, a = b AS equal, greatest(a, b) = a AS greatest, rank() OVER (ORDER BY a) FROM padded ORDER BY n;
+SELECT DISTINCT ON (a) n FROM padded ORDER BY a, time DESC;
+SELECT DISTINCT ON (n % 2) n FROM padded ORDER BY n % 2, a DESC, n;
+SELECT ARRAY(SELECT n FROM padded WHERE n <> 4 ORDER BY a), (SELECT n FROM padded WHERE a = (SELECT max(a) FROM padded));
+SELECT n, min(a) OVER w = a AS least, max(b) OVER w = 'a' AS greatest FROM padded WINDOW w AS (ORDER BY n ROWS 1 PRECEDING) ORDER BY n;
+SELECT min(a) = '' AS least, max(DISTINCT b) = E'a\n' AS greatest, octet_length(max(a) FILTER (WHERE n > 1)) FROM padded;

@@ -57,7 +57,7 @@ impl Lowering<'_> {
         self.calls.comparable(TypedExpr { expr, pg_type })
     }
 
-    /// Returns an expression to group or order by. Unlike [`Lowering::comparable`], it leaves decimals as they are. The key of
+    /// Returns an expression to group by. Unlike [`Lowering::comparable`], it leaves decimals as they are. The key of
     /// a float can stand for its value: zeros keep their signs, which groups ignore.
     pub(super) fn key(&self, rows: &Rows, value: Expr, pg_type: PgType) -> Result<Expr, Error> {
         if is_float(pg_type) {
@@ -70,8 +70,22 @@ impl Lowering<'_> {
         if decimal || padded { Ok(value) } else { self.comparable(value, pg_type) }
     }
 
-    /// Returns an expression to order by if more keys follow, or to partition by. Zeros of both signs must then be equal.
+    /// Returns an expression to order by. Zeros of both signs are equal only if `needs_ties`.
     pub(super) fn sort_key(
+        &self,
+        rows: &Rows,
+        TypedExpr { expr, pg_type }: TypedExpr,
+        needs_ties: bool,
+    ) -> Result<Expr, Error> {
+        // With its padding, 'a' would follow 'a' and a tab.
+        match pg_type.oid == PgType::BPCHAR.oid || needs_ties && is_float(pg_type) {
+            true => self.comparable(expr, pg_type),
+            false => self.key(rows, expr, pg_type),
+        }
+    }
+
+    /// Returns an expression to partition by, in which zeros of both signs are equal.
+    pub(super) fn partition_key(
         &self,
         rows: &Rows,
         value: Expr,
@@ -91,20 +105,19 @@ impl Lowering<'_> {
         left: TypedExpr,
         right: TypedExpr,
     ) -> Result<Expr, Error> {
+        use Comparison::{Distinct, Equal, NotDistinct, NotEqual};
         let pg_type = left.pg_type;
         if pg_type.oid == PgType::NUMERIC.oid {
             return self.compare_numerics(rows, comparison, left.expr, right.expr);
         }
+        // The optimizer turns `NOT a <> b` into an equation.
+        let tests_equality = matches!(comparison, Equal | NotEqual | Distinct | NotDistinct);
         let same_length =
             pg_type.oid == PgType::BPCHAR.oid && pg_type.modifier >= 0 && pg_type == right.pg_type;
-        let may_join = || {
-            use Comparison::{Distinct, Equal, NotDistinct, NotEqual};
-            // The optimizer turns `NOT a <> b` into an equation.
-            matches!(comparison, Equal | NotEqual | Distinct | NotDistinct)
-                && left.expr.any_column_refs()
-                && right.expr.any_column_refs()
-        };
-        let (left, right) = match same_length || is_float(pg_type) && !may_join() {
+        let may_join =
+            || tests_equality && left.expr.any_column_refs() && right.expr.any_column_refs();
+        let (left, right) = match same_length && tests_equality || is_float(pg_type) && !may_join()
+        {
             true => (left.expr, right.expr),
             false => {
                 (self.comparable(left.expr, pg_type)?, self.comparable(right.expr, right.pg_type)?)

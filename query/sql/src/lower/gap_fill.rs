@@ -136,7 +136,7 @@ impl GapFillInput {
         }
         for column in &gaps.series {
             let value = scope.expression(column)?;
-            let key = scope.lowering.sort_key(scope.rows, value.clone(), column.pg_type)?;
+            let key = scope.lowering.partition_key(scope.rows, value.clone(), column.pg_type)?;
             if key == value {
                 self.add_column(column, value, GapColumn::SeriesKey);
             } else {

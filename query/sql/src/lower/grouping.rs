@@ -164,7 +164,10 @@ impl Lowering<'_> {
         let (rows, exprs) = self.scalars(rows, &scalars, domain)?;
         let by = exprs.into_iter().zip(keys).map(|(expr, key)| self.key(&rows, expr, key.pg_type));
         let by = by.collect::<Result<Vec<_>, _>>()?;
-        let (rows, order) = self.sorts(rows, order, false, domain)?;
+        // Keys are equal within a group, so comparing them only costs time.
+        let first = order.iter().position(|by| !keys.contains(&by.expression));
+        let (rows, order) =
+            self.sorts(rows, order.split_at(first.unwrap_or(0)).1, false, domain)?;
         self.first_of_each(rows, by, &order)
     }
 
@@ -183,9 +186,6 @@ impl Lowering<'_> {
         for column in rows.domain.values() {
             grouping.keys.add(Expr::Column(column.column.clone()));
         }
-        // Keys are equal within a group, so comparing them only costs time.
-        let first = order.iter().position(|by| !grouping.keys.contains(&by.expr));
-        let (_, order) = order.split_at(first.unwrap_or(0));
         let mut results = Vec::new();
         for (id, column) in &rows.columns {
             let column = Expr::Column(column.clone());

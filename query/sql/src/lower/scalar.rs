@@ -507,7 +507,9 @@ impl Scope<'_> {
         let values = self.alike(values, pg_type)?;
         let Some(first) = values.first() else { return Ok(lit(ScalarValue::Null)) };
         let result = self.rows.data_type(first)?;
-        let key = |value: &Expr| self.lowering.sort_key(self.rows, value.clone(), pg_type);
+        let key = |value: &Expr| {
+            self.lowering.sort_key(self.rows, TypedExpr { expr: value.clone(), pg_type }, true)
+        };
         let keys = values.iter().map(key).collect::<Result<Vec<_>, _>>()?;
         if keys == values {
             return self.kernel(name, typed(values, pg_type), result);

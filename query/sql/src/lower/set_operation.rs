@@ -164,7 +164,7 @@ impl Lowering<'_> {
     fn numbered(&mut self, rows: Rows, columns: &[SetColumn]) -> Result<Rows, Error> {
         let keys = columns
             .iter()
-            .map(|column| self.sort_key(&rows, rows.column(column.id)?, column.pg_type));
+            .map(|column| self.partition_key(&rows, rows.column(column.id)?, column.pg_type));
         let domain = rows.domain.values().map(|column| Ok(Expr::Column(column.column.clone())));
         let partition = keys.chain(domain).collect::<Result<Vec<_>, Error>>()?;
         let number = row_number().partition_by(partition).build()?;

@@ -208,11 +208,8 @@ impl Lowering<'_> {
     ) -> Result<Vec<SortExpr>, Error> {
         let last = order.len().saturating_sub(1);
         let keys = order.iter().zip(exprs).enumerate().map(|(at, (key, expr))| {
-            let pg_type = key.expression.pg_type;
-            let expr = match peers || at < last {
-                true => self.sort_key(rows, expr, pg_type)?,
-                false => self.key(rows, expr, pg_type)?,
-            };
+            let value = TypedExpr { expr, pg_type: key.expression.pg_type };
+            let expr = self.sort_key(rows, value, peers || at < last)?;
             Ok(SortExpr::new(expr, !key.descending, key.nulls_first))
         });
         keys.collect()
@@ -265,7 +262,7 @@ impl Scope<'_> {
         let keys = call
             .partition
             .iter()
-            .map(|key| self.lowering.sort_key(self.rows, self.expression(key)?, key.pg_type));
+            .map(|key| self.lowering.partition_key(self.rows, self.expression(key)?, key.pg_type));
         let mut partition = keys.collect::<Result<Vec<_>, _>>()?;
         let domain = self.rows.domain.values();
         partition.extend(domain.map(|column| Expr::Column(column.column.clone())));

@@ -312,9 +312,8 @@ impl CallPlanner<'_> {
     /// Plans `min` and `max`. Values whose order is that of their keys are those of the first or last key.
     fn extreme(&mut self, function: Arc<AggregateUDF>, by_key: &str) -> Result<Expr, Error> {
         let value = self.value()?;
-        let padded = value.pg_type.oid == PgType::BPCHAR.oid && value.pg_type.modifier >= 0;
         let decimal = matches!(self.data_type(&value.expr)?, DataType::Decimal128(..));
-        if key_kernel(value.pg_type).is_none() || padded || decimal {
+        if key_kernel(value.pg_type).is_none() || decimal {
             // Zone maps can answer an aggregate of a plain column, so its NaNs are unified only in the physical plan.
             let value = match self.window {
                 Some(_) => self.kernels.unify_nans(value)?,
