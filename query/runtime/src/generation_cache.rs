@@ -5,10 +5,13 @@ use std::{
     fmt,
     hash::Hash,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 /// Number of entries after which a new generation usually begins.
 const GENERATION_ENTRIES: usize = 256;
+/// Time after which the next entry begins one, too. An entry that is used more rarely saves less than its memory is worth.
+const GENERATION_TIME: Duration = Duration::from_secs(60);
 
 /// A map with at most two generations of `N` entries, shared by threads.
 pub struct GenerationCache<K, V, const N: usize = GENERATION_ENTRIES>(
@@ -18,6 +21,7 @@ pub struct GenerationCache<K, V, const N: usize = GENERATION_ENTRIES>(
 struct CacheGenerations<K, V> {
     current: HashMap<K, V>,
     previous: HashMap<K, V>,
+    current_since: Instant,
 }
 
 impl<K: Eq + Hash, V: Clone, const N: usize> GenerationCache<K, V, N> {
@@ -36,9 +40,12 @@ impl<K: Eq + Hash, V: Clone, const N: usize> GenerationCache<K, V, N> {
     /// Adds or replaces the value of a key.
     pub fn insert(&self, key: K, value: V) {
         let mut entries = self.lock();
-        let CacheGenerations { current, previous } = &mut *entries;
-        let evicted =
-            (current.len() >= N).then(|| std::mem::replace(previous, std::mem::take(current)));
+        let CacheGenerations { current, previous, current_since } = &mut *entries;
+        let is_over = current.len() >= N || current_since.elapsed() >= GENERATION_TIME;
+        let evicted = is_over.then(|| {
+            *current_since = Instant::now();
+            std::mem::replace(previous, std::mem::take(current))
+        });
         current.insert(key, value);
         // Freeing plans takes long, so other threads need not wait for it.
         drop(entries);
@@ -52,7 +59,11 @@ impl<K: Eq + Hash, V: Clone, const N: usize> GenerationCache<K, V, N> {
 
 impl<K, V, const N: usize> Default for GenerationCache<K, V, N> {
     fn default() -> Self {
-        Self(Mutex::new(CacheGenerations { current: HashMap::new(), previous: HashMap::new() }))
+        Self(Mutex::new(CacheGenerations {
+            current: HashMap::new(),
+            previous: HashMap::new(),
+            current_since: Instant::now(),
+        }))
     }
 }
 
@@ -76,5 +87,18 @@ mod tests {
         assert_eq!(cache.get(&1), None);
         let entries = cache.lock();
         assert!(entries.current.len() + entries.previous.len() <= 2 * GENERATION_ENTRIES);
+    }
+
+    #[test]
+    fn a_cache_that_fills_slowly_keeps_only_the_last_minutes() {
+        let cache = GenerationCache::<_, _>::default();
+        for key in 0..4 {
+            cache.insert(key, key);
+            assert_eq!(cache.get(&0), Some(0));
+            cache.lock().current_since -= GENERATION_TIME;
+        }
+        let entries = cache.lock();
+        let keys = entries.current.keys().chain(entries.previous.keys());
+        assert_eq!(Vec::from_iter(std::collections::BTreeSet::from_iter(keys)), [&0, &2, &3]);
     }
 }
