@@ -11,7 +11,7 @@ use datafusion::{
     logical_expr::{Expr, TableProviderFilterPushDown, TableType},
     physical_plan::ExecutionPlan,
 };
-use hypertide_distributed::{CHUNK_COLUMN, ChunkScanExec, ScanSpec, StatementContext};
+use hypertide_distributed::{CHUNK_COLUMN, ChunkScanExec, ScanRows, ScanSpec, StatementContext};
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::ChunkId,
@@ -25,7 +25,7 @@ use super::stored_table::StoredTable;
 /// Chosen chunks of a hypertable. Its columns are those of the hypertable, followed by [`CHUNK_COLUMN`].
 #[derive(Debug)]
 pub struct ChosenChunks {
-    table: StoredTable,
+    pub(super) table: StoredTable,
     chunks: BTreeMap<ChunkId, ChunkRows>,
     /// See [`ScanSpec::has_single_groups`].
     pub(super) has_single_groups: bool,
@@ -69,6 +69,17 @@ impl ChosenChunks {
         let table = Arc::clone(self.table.table());
         StoredTable::definition_with_source(&table, provider_as_source(Arc::new(self)))
     }
+
+    /// Like [`StoredTable::rows`].
+    pub(super) fn rows(&self, filters: &[Expr], statement: &StatementContext) -> Result<ScanRows> {
+        let rows =
+            self.table.rows_among(filters, statement, &|id| self.chunks.contains_key(&id))?;
+        let since = self.chunks.iter().filter_map(|(id, rows)| match rows {
+            ChunkRows::All => None,
+            ChunkRows::Since(ranges) => Some((*id, ranges.clone())),
+        });
+        Ok(ScanRows { since: since.collect(), ..rows })
+    }
 }
 
 #[async_trait]
@@ -96,16 +107,10 @@ impl TableProvider for ChosenChunks {
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let statement = StatementContext::of(session.config())?;
-        let rows =
-            self.table.rows_among(filters, &statement, &|id| self.chunks.contains_key(&id))?;
-        let scan = ChunkScanExec::planned(ScanSpec::of(self.table.table(), projection), &rows);
-        let mut spec = scan.spec().clone();
-        spec.has_single_groups = self.has_single_groups;
-        for chunk in &mut spec.chunks {
-            if let Some(ChunkRows::Since(ranges)) = self.chunks.get(&chunk.id) {
-                chunk.since = Some(ranges.clone());
-            }
-        }
-        Ok(Arc::new(scan.with_similar(spec)))
+        let spec = ScanSpec {
+            has_single_groups: self.has_single_groups,
+            ..ScanSpec::of(self.table.table(), projection)
+        };
+        Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows(filters, &statement)?)))
     }
 }

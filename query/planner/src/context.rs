@@ -135,6 +135,11 @@ impl QueryContext {
         Self { setup: Arc::clone(setup), rules: Arc::clone(&setup.all_rules), statement, task }
     }
 
+    /// Returns the context in which DataFusion plans the scan of a table.
+    pub(super) fn of(session: &dyn Session) -> &Self {
+        session.as_any().downcast_ref().expect("access nodes have no other sessions")
+    }
+
     /// Returns the snapshot, deadline and other facts of the statement.
     pub fn statement(&self) -> &StatementContext {
         &self.statement

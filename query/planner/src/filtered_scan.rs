@@ -79,8 +79,12 @@ impl ScanShape {
     /// Returns the plan of the query over these rows, with slots for their tests.
     pub(super) fn over(&self, TestedRows { scanned, tests }: &TestedRows) -> Result<LogicalPlan> {
         let tested_terms = scanned.predicate.terms.len();
-        let table =
-            FilteredTable { table: self.table.clone(), rows: scanned.clone(), tested_terms };
+        let table = FilteredTable {
+            table: self.table.clone(),
+            rows: scanned.clone(),
+            tested_terms,
+            has_single_groups: false,
+        };
         let source = provider_as_source(Arc::new(table));
         let plan = self.plan.clone().transform_up(|mut node| {
             if let LogicalPlan::TableScan(scan) = &mut node {
@@ -144,13 +148,8 @@ fn scan_of(plan: &LogicalPlan) -> Option<(StoredTable, Vec<&Expr>)> {
     }
 }
 
-/// Computes the constant parts of a condition. Returns it if a scan then selects exactly the same rows by it.
-pub(super) fn as_scan_condition(condition: &Expr, table: &StoredTable) -> Option<Expr> {
-    with_constants_computed(condition).filter(|condition| is_term(condition, table))
-}
-
 /// Returns `None` if a constant fails. It is left to the plan, which reports the error if a row needs the value.
-fn with_constants_computed(condition: &Expr) -> Option<Expr> {
+pub(super) fn with_constants_computed(condition: &Expr) -> Option<Expr> {
     let folded = condition.clone().transform_down(|part| {
         Ok(match constant_value(&part)? {
             Some(value) => Transformed::new(lit(value), true, TreeNodeRecursion::Jump),
@@ -185,6 +184,8 @@ pub(super) struct FilteredTable {
     pub(super) rows: ScanRows,
     /// Number of terms at the start of the predicate that no filter above the scan repeats.
     pub(super) tested_terms: usize,
+    /// See [`ScanSpec::has_single_groups`].
+    pub(super) has_single_groups: bool,
 }
 
 #[async_trait]
@@ -208,7 +209,11 @@ impl TableProvider for FilteredTable {
         let terms = || self.rows.predicate.terms.iter().take(self.tested_terms);
         let mut tested = table.columns.columns.clone();
         tested.retain(|column| terms().any(|term| term.column == column.name));
-        let spec = ScanSpec { tested, ..ScanSpec::of(table, projection) };
+        let spec = ScanSpec {
+            tested,
+            has_single_groups: self.has_single_groups,
+            ..ScanSpec::of(table, projection)
+        };
         Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows)))
     }
 }

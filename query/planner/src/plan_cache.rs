@@ -9,8 +9,13 @@
 //! - The cache is a [`GenerationCache`] of shapes, each with at most [`VARIANTS_MAX`] plans.
 
 mod gap_bounds;
+mod linked_shape;
 mod local_plans;
+mod plan_copy;
 mod query_shape;
+mod shape_calls;
+mod shape_sources;
+mod slot_conditions;
 
 use std::{
     collections::VecDeque,
@@ -27,12 +32,13 @@ use datafusion::{
 use hypertide_distributed::{
     ChunkScanExec, RemoteFragmentExec, ScanRows, fixes_value, route::buckets_apart,
 };
-use hypertide_proto::{ids::TableId, predicate::Term};
+use hypertide_proto::predicate::Term;
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 use hypertide_sql::lower::only_projects;
 
-use self::local_plans::LocalPlans;
+use self::{local_plans::LocalPlans, shape_sources::SourceKind};
 use super::{
+    cagg::cagg_table::CaggTable,
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
     filtered_scan::{ScanShape, TestedRows, expression_test::fill_slots},
@@ -52,22 +58,32 @@ pub(super) async fn physical_plan(
     plan: &LogicalPlan,
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let planned = if let Some((shape, mut rows)) = ScanShape::split(plan, ctx.statement())? {
-        if let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) {
+    let scan = ScanShape::split(plan, ctx.statement())?;
+    let plans = scan.as_ref().and_then(|(shape, _)| ctx.plan_cache()?.plans_of(shape));
+    let planned = match (scan, plans) {
+        (Some((_, rows)), Some(plans)) => {
             return match plans.cached(&rows, ctx)? {
                 Some(plan) => Ok(plan),
                 None => plans.create(rows, ctx).await,
             };
         }
-        fill_slots(
-            ctx.create_physical_plan(&optimize_shape(&shape, &mut rows, ctx).await?).await?,
-            &rows.tests,
-        )?
-    } else {
-        refresh_profiles(plan, 2, ctx).await?;
-        match local_plans::plan_by_shape(plan, ctx).await? {
-            Some(planned) => planned,
-            None => ctx.create_physical_plan(&ctx.optimize(plan)?).await?,
+        (Some((shape, mut rows)), None) => {
+            let has_slots = rows.tests.is_empty() && !only_projects(&shape.plan);
+            if has_slots && let Some(planned) = local_plans::plan_by_shape(plan, ctx).await? {
+                planned
+            } else {
+                let optimized = optimize_shape(&shape, &mut rows, ctx).await?;
+                fill_slots(ctx.create_physical_plan(&optimized).await?, &rows.tests)?
+            }
+        }
+        (None, _) => {
+            refresh_profiles(plan, 2, ctx).await?;
+            let is_optimized = !only_projects(plan) || CaggTable::is_scanned_by(plan);
+            if is_optimized && let Some(planned) = local_plans::plan_by_shape(plan, ctx).await? {
+                planned
+            } else {
+                ctx.create_physical_plan(&ctx.optimize(plan)?).await?
+            }
         }
     };
     ctx.statement().attempt.expect_bytes(estimate_memory(&planned));
@@ -91,9 +107,17 @@ async fn optimize_shape(
 /// Physical plans by the queries that they answer.
 #[derive(Default)]
 pub(super) struct PlanCache {
-    plans: GenerationCache<(LogicalPlan, Vec<TableId>), KeptPlans, GENERATION_SHAPES>,
+    plans: GenerationCache<PlanKey, KeptPlans, GENERATION_SHAPES>,
     /// Hashes of the keys that were planned, but perhaps not kept.
     sightings: GenerationCache<u64, (), GENERATION_SHAPES>,
+}
+
+/// A shape. Plans that differ only in the tables of their scans are equal, so it also has these.
+#[derive(PartialEq, Eq, Hash)]
+struct PlanKey {
+    plan: LogicalPlan,
+    sources: Vec<SourceKind>,
+    is_nested: bool,
 }
 
 #[derive(Clone)]
@@ -134,7 +158,8 @@ impl PlanCache {
             return None;
         }
         let table = shape.table.table();
-        let key = (shape.plan.clone(), vec![table.id]);
+        let sources = vec![SourceKind::Stored(table.id)];
+        let key = PlanKey { plan: shape.plan.clone(), sources, is_nested: false };
         if let Some(KeptPlans::Scan(plans)) = self.plans.get(&key)
             && plans.shape.table.table().has_definition_of(table)
         {
@@ -220,7 +245,7 @@ struct RowTraits {
 }
 
 impl RowTraits {
-    fn of(ScanRows { predicate, plan, indexes: _ }: &ScanRows) -> Self {
+    fn of(ScanRows { predicate, plan, indexes: _, since: _ }: &ScanRows) -> Self {
         let condition = |term: &Term| (term.column.clone(), fixes_value(term));
         Self {
             conditions: predicate.terms.iter().map(condition).collect(),

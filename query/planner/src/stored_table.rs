@@ -1,6 +1,9 @@
 //! A table whose rows lie on data nodes: its columns, and a scan of the chunks that the filters do not exclude.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use datafusion::{
@@ -29,7 +32,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use crate::{filtered_scan::expression_test::as_test_slot, first_chunks::take_slices, prune};
+use crate::{first_chunks::take_slices, prune};
 
 /// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
 /// scan finds the chunks in the snapshot of its statement.
@@ -132,7 +135,7 @@ impl StoredTable {
             pushdown: statement.pushdown,
             summaries: statement.summaries,
         };
-        Ok(ScanRows { predicate, indexes, plan: Arc::new(plan) })
+        Ok(ScanRows { predicate, indexes, plan: Arc::new(plan), since: BTreeMap::new() })
     }
 
     /// Notes a read of the table, and returns the chosen chunks that the filters leave, with the number of all chunks.
@@ -289,17 +292,12 @@ impl TableProvider for StoredTable {
         TableType::Base
     }
 
-    /// A filter is inexact: the scan uses it to skip chunks and blocks, and DataFusion applies it again above the scan. The
-    /// exception is a slot on a column, for which the [plan cache](crate::plan_cache) gives the scan an exact test.
+    /// A filter is inexact: the scan uses it to skip chunks and blocks, and DataFusion applies it again above the scan.
     fn supports_filters_pushdown(
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        let support = |filter: &&Expr| match as_test_slot(filter) {
-            Some((_, Expr::Column(_))) => TableProviderFilterPushDown::Exact,
-            _ => TableProviderFilterPushDown::Inexact,
-        };
-        Ok(filters.iter().map(support).collect())
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
     async fn scan(

@@ -167,7 +167,8 @@ fn choose_scattered<T>(
 }
 
 async fn count_rows(table: StoredTable, rows: ScanRows, ctx: &QueryContext) -> Result<i64> {
-    let source = provider_as_source(Arc::new(FilteredTable { table, rows, tested_terms: 0 }));
+    let table = FilteredTable { table, rows, tested_terms: 0, has_single_groups: false };
+    let source = provider_as_source(Arc::new(table));
     let plan = LogicalPlanBuilder::scan("sampled", source, Some(Vec::new()))?
         .aggregate(Vec::<Expr>::new(), [count(lit(1_i64))])?
         .build()?;

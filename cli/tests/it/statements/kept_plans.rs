@@ -10,10 +10,12 @@ const TABLES: &str = "
     SELECT create_distributed_hypertable('m', 't', chunk_time_interval => 1000);
     INSERT INTO m SELECT i, i % 10, nullif(i % 7, 0) FROM generate_series(0, 199) i;
     CREATE TABLE d AS SELECT i AS id, 'd' || i AS name FROM generate_series(0, 12) i;
-    CREATE VIEW totals AS SELECT id AS device, sum(v) AS total FROM m GROUP BY id";
+    CREATE VIEW totals AS SELECT id AS device, sum(v) AS total FROM m GROUP BY id;
+    CREATE FUNCTION scaled(x int) RETURNS int LANGUAGE plpgsql STABLE
+        AS $$BEGIN RETURN x * coalesce(current_setting('my.scale', true), '2')::int; END$$";
 
 /// Queries that have one plan for all values of `#`.
-const SHARED: [&str; 15] = [
+const SHARED: [&str; 24] = [
     "t, v - lag(v) OVER (ORDER BY t) FROM m WHERE id = #",
     "* FROM (SELECT t, id, rank() OVER (PARTITION BY id ORDER BY t) AS n FROM m) r WHERE n = 2 AND id = #",
     "id, sum(v) FROM m WHERE t > # GROUP BY id HAVING count(*) > 3",
@@ -29,6 +31,15 @@ const SHARED: [&str; 15] = [
     "name, (SELECT min(t) FROM m WHERE m.id = d.id AND t > #) FROM d",
     "id, name FROM d WHERE id IN (SELECT v FROM m WHERE t = #)",
     "time_bucket_gapfill(2, t), locf(max(v)) FROM m WHERE id = # AND t >= # AND t < 30 + # GROUP BY 1",
+    "id, name FROM d WHERE id NOT IN (SELECT v FROM m WHERE t < #)",
+    "* FROM (WITH a AS (SELECT id, sum(v) s FROM m WHERE t > # GROUP BY 1) SELECT * FROM a WHERE s > (SELECT avg(s) FROM a)) r",
+    "* FROM (WITH RECURSIVE r AS (SELECT t, v FROM m WHERE t = # UNION SELECT m.t, m.v FROM r JOIN m ON m.t = r.t + 50) TABLE r) r",
+    "t, scaled(v) FROM m WHERE id = #",
+    "t, scaled(3) FROM m WHERE id = # AND v < scaled(2)",
+    "name, scaled(v) FROM m JOIN d USING (id) WHERE t < #",
+    "attname, format_type(atttypid, NULL) FROM pg_attribute WHERE attrelid = 'm'::regclass AND attnum = #::int2",
+    "attname, t FROM pg_attribute JOIN m ON t = attnum WHERE attrelid = 'd'::regclass AND t < #",
+    "t, v FROM _timescaledb_internal._dist_hyper_1_1_chunk WHERE id = #",
 ];
 
 /// Queries whose condition must not reach a scan, or not all of them.
@@ -46,7 +57,7 @@ async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
     let (client, judge) = (cluster.connect("a1").await, cluster.connect("a1").await);
     client.batch_execute(TABLES).await.unwrap();
     judge.batch_execute("SET hypertide.enable_plan_cache = off").await.unwrap();
-    let hits = || metric(&cluster, "a1", r#"hypertide_plan_cache_lookups_total{outcome="hit"}"#);
+    let hits = || count_hits(&cluster);
     let mut planned = Vec::new();
     for query in SHARED.into_iter().chain(UNSHARED) {
         let before = hits();
@@ -60,4 +71,84 @@ async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
         }
     }
     assert_eq!(planned, UNSHARED);
+}
+
+#[tokio::test]
+async fn sessions_that_share_a_plan_keep_their_own_rows_and_functions() {
+    let cluster = Cluster::start(1, 2);
+    cluster.connect("a1").await.batch_execute(TABLES).await.unwrap();
+    let sessions = (1..=4).map(async |own| {
+        let client = cluster.connect("a1").await;
+        client.batch_execute(&format!("SET my.scale = {own}")).await.unwrap();
+        let shared = format!("WITH a AS (SELECT max(t) FROM m WHERE id = {own}) SELECT x.max + y.max FROM a x, a y");
+        let steps = format!(
+            "WITH RECURSIVE r AS (SELECT t FROM m WHERE t = {own} UNION SELECT m.t FROM r JOIN m ON m.t = r.t + 50) SELECT max(t) FROM r"
+        );
+        let calls = "SELECT max(scaled(t)) + scaled(1) FROM m".to_owned();
+        for _ in 0..8 {
+            for (sql, expected) in [(&shared, 380 + 2 * own), (&steps, 150 + own), (&calls, 200 * own)] {
+                assert_eq!(client.query_one(sql, &[]).await.unwrap().get::<_, i32>(0), expected, "{sql}");
+            }
+        }
+    });
+    futures::future::join_all(sessions).await;
+    assert!(count_hits(&cluster) >= 48);
+}
+
+const AGGREGATES: &str = "
+    CREATE TABLE m (t timestamptz NOT NULL, id int, cost numeric, v int);
+    SELECT create_distributed_hypertable('m', 't', chunk_time_interval => interval '2 days');
+    INSERT INTO m SELECT to_timestamp(i * 900), i % 5, i % 3, nullif(i % 7, 0) FROM generate_series(0, 399) i;
+    CREATE TABLE d AS SELECT i AS id, 'd' || i AS name FROM generate_series(0, 6) i;
+    CREATE MATERIALIZED VIEW hours WITH (timescaledb.continuous, timescaledb.materialized_only = false) AS
+        SELECT time_bucket('3 hours', t) b, id, cost, sum(v) total, count(*) n FROM m GROUP BY 1, 2, 3 WITH NO DATA;
+    CREATE MATERIALIZED VIEW days WITH (timescaledb.continuous, timescaledb.materialized_only = false) AS
+        SELECT time_bucket('1 day', b) b, id, sum(n) n FROM hours GROUP BY 1, 2 WITH NO DATA";
+
+/// The same names for plain views.
+const JUDGED: &str = "
+    SET hypertide.enable_plan_cache = off; SET hypertide.use_caggs = off;
+    CREATE SCHEMA plain; SET search_path = plain, public;
+    CREATE VIEW hours AS SELECT time_bucket('3 hours', t) b, id, cost, sum(v) total, count(*) n FROM m GROUP BY 1, 2, 3;
+    CREATE VIEW days AS SELECT time_bucket('1 day', b) b, id, sum(n) n FROM hours GROUP BY 1, 2";
+
+/// `@` stands for a time that moves with `#`.
+const PANELS: [&str; 5] = [
+    "b, cost, total FROM hours WHERE id = # AND b BETWEEN @ AND @ + interval '3 days'",
+    "b, id, total FROM hours WHERE cost = 1 AND b > @ AND total > 3",
+    "name, b, n FROM d LEFT JOIN hours h ON h.id = d.id AND b >= @ WHERE d.id IN (#, 0)",
+    "b, id, n FROM days WHERE id = # AND b >= @",
+    "time_bucket('6 hours', t), id, sum(v) FROM m WHERE id = # AND t >= @ GROUP BY 1, 2",
+];
+
+#[tokio::test]
+async fn panels_on_continuous_aggregates_share_plans_and_follow_each_change() {
+    let cluster = Cluster::start(1, 2);
+    let (client, judge) = (cluster.connect("a1").await, cluster.connect("a1").await);
+    client.batch_execute(AGGREGATES).await.unwrap();
+    judge.batch_execute(JUDGED).await.unwrap();
+    for change in [
+        "CALL refresh_continuous_aggregate('hours', NULL, to_timestamp(300000))",
+        "CALL refresh_continuous_aggregate('days', NULL, to_timestamp(200000))",
+        "INSERT INTO m SELECT to_timestamp(i * 7000), i % 5, 1, 9 FROM generate_series(0, 59) i",
+        "DELETE FROM m WHERE v = 2",
+    ] {
+        client.batch_execute(change).await.unwrap();
+        for query in PANELS {
+            let before = count_hits(&cluster);
+            for value in 0..5 {
+                let time =
+                    format!("timestamptz '1970-01-01 03:0{value}+00' - interval '2 minutes'");
+                let sql = query.replace('#', &value.to_string()).replace('@', &time);
+                let sql = format!("SELECT {sql} ORDER BY 1, 2, 3");
+                let found = format_answer(&client, &sql).await;
+                assert_eq!(found, format_answer(&judge, &sql).await, "{change}: {sql}");
+            }
+            assert!(count_hits(&cluster) > before, "{change}: {query}");
+        }
+    }
+}
+
+fn count_hits(cluster: &Cluster) -> u64 {
+    metric(cluster, "a1", r#"hypertide_plan_cache_lookups_total{outcome="hit"}"#)
 }

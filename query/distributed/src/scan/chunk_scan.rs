@@ -25,8 +25,13 @@ use datafusion::{
     },
 };
 use futures::{TryStreamExt as _, future::join_all, stream};
-use hypertide_proto::{ids::NodeId, predicate::Predicate, schema};
+use hypertide_proto::{
+    ids::{ChunkId, NodeId},
+    predicate::Predicate,
+    schema,
+};
 use hypertide_runtime::{statistics::table_profiles::TableProfile, worker_pool::cores};
+use hypertide_storage::RowsSince;
 
 use super::{
     KeyFilter, ScanIndex,
@@ -64,13 +69,19 @@ pub struct ScanRows {
     pub predicate: Predicate,
     pub indexes: Vec<ScanIndex>,
     pub plan: Arc<ScanPlan>,
+    /// The chunks of which it reads only some rows; see [`ScannedChunk::since`].
+    pub since: BTreeMap<ChunkId, Vec<RowsSince>>,
 }
 
 impl ScanRows {
     fn applied_to(&self, spec: &ScanSpec) -> ScanSpec {
         let chunks = chunks_read(&self.plan.fragments);
-        let Self { predicate, indexes, .. } = self.clone();
-        ScanSpec { predicate, indexes, ..spec.of_chunks(chunks) }
+        let Self { predicate, indexes, mut since, plan: _ } = self.clone();
+        let mut spec = ScanSpec { predicate, indexes, ..spec.of_chunks(chunks) };
+        for chunk in &mut spec.chunks {
+            chunk.since = since.remove(&chunk.id);
+        }
+        spec
     }
 }
 

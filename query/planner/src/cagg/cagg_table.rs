@@ -6,13 +6,14 @@ use arrow::datatypes::{Field, Fields, Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::{
     catalog::{Session, TableProvider},
+    common::DFSchema,
     datasource::{provider_as_source, source_as_provider},
     error::Result,
     logical_expr::{
-        Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown, TableType,
-        utils::conjunction,
+        EmptyRelation, Expr, LogicalPlan, LogicalPlanBuilder, TableProviderFilterPushDown,
+        TableType, utils::conjunction,
     },
-    physical_plan::{ExecutionPlan, empty::EmptyExec},
+    physical_plan::ExecutionPlan,
     prelude::ident,
 };
 use hypertide_meta::catalog::{CaggView, Catalog, Table};
@@ -167,6 +168,33 @@ impl CaggTable {
         }
     }
 
+    /// Returns the plan of a scan at the snapshot of a statement, which is not optimized yet.
+    pub(crate) async fn plan_rows(
+        &self,
+        ctx: &QueryContext,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+    ) -> Result<LogicalPlan> {
+        let wanted = projection
+            .map_or_else(|| Ok(self.schema()), |at| self.schema.project(at).map(Arc::new))?;
+        let Some(rows) = self.rows(ctx, filters).await? else {
+            let schema = Arc::new(DFSchema::try_from(wanted)?);
+            return Ok(LogicalPlan::EmptyRelation(EmptyRelation {
+                produce_one_row: false,
+                schema,
+            }));
+        };
+        let lowered =
+            lower_query(&select(rows, &self.columns), &fixed_environment(), Strictness::Strict)?;
+        let outputs = lowered.plan.schema().columns().into_iter().zip(self.schema.fields());
+        let named = outputs.map(|(output, field)| Expr::Column(output).alias(field.name()));
+        let mut plan = LogicalPlanBuilder::from(lowered.plan).project(named)?;
+        if let Some(condition) = conjunction(filters.iter().cloned()) {
+            plan = plan.filter(condition)?;
+        }
+        plan.project(wanted.fields().iter().map(|field| ident(field.name())))?.build()
+    }
+
     /// Returns the rows at the snapshot of a statement; `None` if there are none.
     async fn rows(&self, ctx: &QueryContext, filters: &[Expr]) -> Result<Option<Relation>, Error> {
         let state = CaggState::new(&self.cagg, ctx)?;
@@ -226,25 +254,8 @@ impl TableProvider for CaggTable {
         filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let ctx = session
-            .as_any()
-            .downcast_ref::<QueryContext>()
-            .expect("access nodes have no other sessions");
-        let wanted = projection
-            .map_or_else(|| Ok(self.schema()), |at| self.schema.project(at).map(Arc::new))?;
-        let Some(rows) = self.rows(ctx, filters).await? else {
-            return Ok(Arc::new(EmptyExec::new(wanted)));
-        };
-        let lowered =
-            lower_query(&select(rows, &self.columns), &fixed_environment(), Strictness::Strict)?;
-        let outputs = lowered.plan.schema().columns().into_iter().zip(self.schema.fields());
-        let named = outputs.map(|(output, field)| Expr::Column(output).alias(field.name()));
-        let mut plan = LogicalPlanBuilder::from(lowered.plan).project(named)?;
-        if let Some(condition) = conjunction(filters.iter().cloned()) {
-            plan = plan.filter(condition)?;
-        }
-        let plan =
-            plan.project(wanted.fields().iter().map(|field| ident(field.name())))?.build()?;
+        let ctx = QueryContext::of(session);
+        let plan = self.plan_rows(ctx, projection, filters).await?;
         ctx.create_input_plan(&ctx.optimize(&plan)?).await
     }
 }

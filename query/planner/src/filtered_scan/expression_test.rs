@@ -138,32 +138,48 @@ pub(crate) fn fill_slots(plan: Plan, tests: &[ExpressionTest]) -> Result<Plan> {
     if tests.is_empty() {
         return Ok(plan);
     }
+    replace_slots(plan, &|position, operand, rows| {
+        let test = tests.get(position).expect("the plan was made for the same operands");
+        test.applied_to(Arc::clone(operand), rows)
+    })
+}
+
+/// Returns the condition for the slot with a position and an operand, over rows with some columns.
+type SlotCondition<'a> = dyn Fn(usize, &PhysicalExprRef, &Schema) -> Result<PhysicalExprRef> + 'a;
+
+/// Like [`fill_slots`], for any conditions.
+pub(crate) fn replace_slots(plan: Plan, condition: &SlotCondition<'_>) -> Result<Plan> {
     plan.transform_up(|node| {
         if let Some(fragment) = node.downcast_ref::<RemoteFragmentExec>() {
-            let inner = look_up_expressions(fill_slots(Arc::clone(fragment.inner()), tests)?)?;
-            return Ok(Transformed::yes(Arc::new(fragment.with_inner(inner, Spread::Any)) as Plan));
+            let inner = replace_slots(Arc::clone(fragment.inner()), condition)?;
+            let fragment = fragment.with_inner(look_up_expressions(inner)?, Spread::Any);
+            return Ok(Transformed::yes(Arc::new(fragment) as Plan));
         }
         let Some(filter) = node.downcast_ref::<FilterExec>() else {
             return Ok(Transformed::no(node));
         };
-        let predicate = fill_predicate(filter, tests)?;
-        let filter = FilterExecBuilder::from(filter).with_predicate(predicate).build()?;
+        let predicate = fill_predicate(filter, condition)?;
+        if !predicate.transformed {
+            return Ok(Transformed::no(node));
+        }
+        let filter = FilterExecBuilder::from(filter).with_predicate(predicate.data).build()?;
         Ok(Transformed::yes(Arc::new(filter) as Plan))
     })
     .data()
 }
 
-fn fill_predicate(filter: &FilterExec, tests: &[ExpressionTest]) -> Result<PhysicalExprRef> {
-    let filled = Arc::clone(filter.predicate()).transform_up(|part| {
+fn fill_predicate(
+    filter: &FilterExec,
+    condition: &SlotCondition<'_>,
+) -> Result<Transformed<PhysicalExprRef>> {
+    Arc::clone(filter.predicate()).transform_up(|part| {
         let call = part.downcast_ref::<ScalarFunctionExpr>();
         let slot = call.and_then(|call| Some((call.fun().inner().downcast_ref()?, call.args())));
         let Some((TestSlot(position, _), [operand])) = slot else {
             return Ok(Transformed::no(part));
         };
-        let test = tests.get(*position).expect("the plan was made for the same operands");
-        test.applied_to(Arc::clone(operand), &filter.input().schema()).map(Transformed::yes)
-    });
-    filled.data()
+        condition(*position, operand, &filter.input().schema()).map(Transformed::yes)
+    })
 }
 
 impl ScalarUDFImpl for TestSlot {

@@ -1,101 +1,132 @@
-//! Splits a query into a plan that is the same for all constants, and the conditions that its scans test.
-//!
-//! A [slot](test_slot) takes the place of each comparison of a stored column with constants. The optimizer moves it like any
-//! condition: through views, groups, windows and unions, and to both sides of a join. One that does not end in scans is *stranded*,
-//! and gets its condition back.
+//! Splits a query into a plan that is the same for many executions, and what each of them brings: its
+//! [conditions](super::slot_conditions), [tables](super::shape_sources), [functions](super::shape_calls) and
+//! [bounds of gap filling](super::gap_bounds).
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    iter::zip,
-};
+use std::{collections::HashMap, iter::zip, sync::LazyLock};
 
 use datafusion::{
     common::{
         Column,
-        tree_node::{Transformed, TransformedResult as _, TreeNode as _, TreeNodeRecursion},
+        tree_node::{Transformed, TreeNode as _},
     },
     error::Result,
-    logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, ident},
-};
-use hypertide_sql::{functions::KERNEL_PREFIX, lower::GapFillNode};
-
-use super::gap_bounds::GapBounds;
-use crate::{
-    filtered_scan::{
-        as_scan_condition,
-        expression_test::{as_test_slot, test_slot},
+    logical_expr::{
+        BinaryExpr, Expr, LogicalPlan, MaterializedCteId, MaterializedCtePlan, Operator,
+        expr::InList, ident,
     },
+};
+use hypertide_sql::lower::GapFillNode;
+
+use super::{
+    gap_bounds::GapBounds,
+    is_small,
+    shape_calls::{ShapeCalls, fold_calls},
+    shape_sources::{ShapeSource, SourceSlot},
+    slot_conditions::{SlotConditions, with_operand},
+};
+use crate::{
+    catalog_function::calls_catalog_function,
+    context::QueryContext,
+    filtered_scan::{is_term, with_constants_computed},
     first_chunks::unaliased,
-    stored_table::StoredTable,
 };
 
-/// Greatest number of scans in a shape.
+/// Greatest number of scans in a shape, and of its relations that are computed once.
 const SCANS_MAX: usize = 16;
 
-/// A query over stored tables.
+/// The ids that such relations have in every shape. DataFusion gives each physical plan ids of its own.
+static CTE_IDS: LazyLock<[MaterializedCteId; SCANS_MAX]> =
+    LazyLock::new(|| std::array::from_fn(|_| MaterializedCteId::next()));
+
+/// A query, taken apart.
 pub(super) struct QueryShape {
     pub(super) plan: LogicalPlan,
-    /// The table of each scan, from left to right.
-    pub(super) tables: Vec<StoredTable>,
-    /// The condition of each slot.
-    conditions: Vec<Expr>,
+    /// The table of each scan, by its number.
+    pub(super) sources: Vec<ShapeSource>,
+    pub(super) calls: ShapeCalls,
     pub(super) gap_bounds: GapBounds,
+    /// True for the plan of a continuous aggregate within another one.
+    pub(super) is_nested: bool,
+    /// True if its operators hold rows, functions or computed values of their execution.
+    pub(super) has_own_operators: bool,
 }
 
-/// The tables of a plan, and the columns that only repeat one of theirs.
+/// The columns of a plan that only repeat one of a table, each with the number of that table and its name there.
 #[derive(Default)]
-struct StoredColumns {
-    tables: Vec<StoredTable>,
-    origins: HashMap<Column, (StoredTable, String)>,
+struct ColumnOrigins {
+    origins: HashMap<Column, (usize, String)>,
+    has_volatile_values: bool,
 }
 
 impl QueryShape {
-    /// Splits a plan; `None` if it has other operators or sources.
-    pub(super) fn split(plan: &LogicalPlan) -> Result<Option<Self>> {
-        let mut stored = StoredColumns::default();
-        if stored.collect(plan).is_none() || stored.tables.is_empty() {
+    /// Splits a plan, and adds its conditions to those of the execution; `None` if it is large, or has unknown operators.
+    pub(super) fn split(
+        plan: &LogicalPlan,
+        is_nested: bool,
+        conditions: &mut SlotConditions,
+        ctx: &QueryContext,
+    ) -> Result<Option<Self>> {
+        let Some((mut plan, sources)) = take_sources(plan)? else { return Ok(None) };
+        let mut columns = ColumnOrigins::default();
+        if (sources.is_empty() && !is_nested) || columns.collect(&plan).is_none() {
             return Ok(None);
         }
-        let (mut conditions, mut gap_bounds) = (Vec::new(), GapBounds::default());
-        let plan = replace_conditions(gap_bounds.take_from(plan.clone())?, &mut |part| {
-            let (column, condition) = stored.find_comparison(part)?;
-            conditions.push(condition);
-            Some(test_slot(conditions.len() - 1, Expr::Column(column.clone())))
+        let (mut calls, mut gap_bounds) = (ShapeCalls::default(), GapBounds::default());
+        if calls_catalog_function(&plan) {
+            plan = calls.take_from(fold_calls(plan, ctx)?)?;
+        }
+        let plan = conditions.take_from(gap_bounds.take_from(plan)?, &|condition| {
+            columns.compute_comparison(condition, &sources, is_nested)
         })?;
-        Ok(Some(Self { plan, tables: stored.tables, conditions, gap_bounds }))
+        let has_own_operators = columns.has_volatile_values
+            || !calls.is_empty()
+            || sources.iter().any(|own| matches!(own, ShapeSource::Rows(_)));
+        let shape = Self { plan, sources, calls, gap_bounds, is_nested, has_own_operators };
+        Ok(is_small(&shape.plan).then_some(shape))
     }
 
-    /// Gives some slots their conditions back.
-    pub(super) fn fill(&mut self, slots: &BTreeSet<usize>) -> Result<()> {
-        self.plan = replace_conditions(self.plan.clone(), &mut |part| {
-            as_test_slot(part).filter(|(at, _)| slots.contains(at))?;
-            self.condition_of(part)
-        })?;
-        Ok(())
-    }
-
-    /// Returns the condition for which a slot stands; `None` for other expressions.
-    pub(super) fn condition_of(&self, slot: &Expr) -> Option<Expr> {
-        let (at, operand) = as_test_slot(slot)?;
-        Some(with_operand(self.conditions.get(at).expect("equal shapes have equal slots"), operand))
+    /// Returns the table for a slot in this plan, or in that of an equal shape.
+    pub(super) fn source_of(&self, slot: &SourceSlot) -> &ShapeSource {
+        self.sources.get(slot.number).expect("equal shapes have equal scans")
     }
 }
 
-impl StoredColumns {
+/// Takes the tables out of a plan, and gives it the [`CTE_IDS`]; `None` if there are too many.
+fn take_sources(plan: &LogicalPlan) -> Result<Option<(LogicalPlan, Vec<ShapeSource>)>> {
+    let (mut sources, mut ids) = (Vec::new(), HashMap::new());
+    let mut rename = |id: &mut MaterializedCteId| {
+        let next = ids.len();
+        *id = *CTE_IDS.get(*ids.entry(*id).or_insert(next)).unwrap_or(id);
+    };
+    let plan = plan.clone().transform_up(|mut node| {
+        match &mut node {
+            LogicalPlan::TableScan(scan) => {
+                sources.push(ShapeSource::take_from(scan, sources.len()));
+            }
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(own)) => rename(&mut own.id),
+            LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(own)) => rename(&mut own.id),
+            _ => return Ok(Transformed::no(node)),
+        }
+        Ok(Transformed::yes(node))
+    })?;
+    Ok((sources.len().max(ids.len()) <= SCANS_MAX).then_some((plan.data, sources)))
+}
+
+impl ColumnOrigins {
     /// Adds those of a plan; `None` unless copies of its operators are known to share no state.
     fn collect(&mut self, plan: &LogicalPlan) -> Option<()> {
         use LogicalPlan::{
             Aggregate, AsOfJoin, Distinct, EmptyRelation, Extension, Filter, Join, Limit,
-            Projection, Sort, SubqueryAlias, TableScan, Union, Unnest, Values, Window,
+            MaterializedCte, Projection, RecursiveQuery, Sort, SubqueryAlias, TableScan, Union,
+            Unnest, Values, Window,
         };
         plan.inputs().into_iter().try_for_each(|input| self.collect(input))?;
         match plan {
-            TableScan(scan) if self.tables.len() < SCANS_MAX => {
-                let table = StoredTable::of_scan(scan)?;
+            TableScan(scan) => {
+                let number = SourceSlot::of_scan(scan).number;
                 for column in plan.schema().columns() {
-                    self.origins.insert(column.clone(), (table.clone(), column.name));
+                    self.origins.insert(column.clone(), (number, column.name));
                 }
-                self.tables.push(table);
             }
             Projection(own) => self.add_copies(plan, &own.expr),
             Aggregate(own) => self.add_copies(plan, &own.group_expr),
@@ -103,11 +134,12 @@ impl StoredColumns {
                 let first = plan.inputs().first()?.schema().columns();
                 self.add_copies(plan, &Vec::from_iter(first.into_iter().map(Expr::Column)));
             }
-            // The physical plan holds the computed values.
-            Values(own) if !own.values.iter().flatten().any(Expr::is_volatile) => {}
+            Values(own) => {
+                self.has_volatile_values |= own.values.iter().flatten().any(Expr::is_volatile);
+            }
             Extension(own) if own.node.as_any().is::<GapFillNode>() => {}
             AsOfJoin(_) | Distinct(_) | EmptyRelation(_) | Filter(_) | Join(_) | Limit(_)
-            | Sort(_) | Unnest(_) | Window(_) => {}
+            | MaterializedCte(_) | RecursiveQuery(_) | Sort(_) | Unnest(_) | Window(_) => {}
             _ => return None,
         }
         Some(())
@@ -122,69 +154,42 @@ impl StoredColumns {
         }
     }
 
-    /// Returns the column of a condition that a scan could test and that rejects NULL, and the condition with computed constants.
-    fn find_comparison<'a>(&self, condition: &'a Expr) -> Option<(&'a Column, Expr)> {
+    /// Returns a condition with computed constants, if it is on one column, rejects NULL, and is likely to reach a scan.
+    fn compute_comparison(
+        &self,
+        condition: &Expr,
+        sources: &[ShapeSource],
+        is_nested: bool,
+    ) -> Option<Expr> {
         let [column] = Vec::from_iter(condition.column_refs())[..] else { return None };
-        let (table, name) = self.origins.get(column)?;
-        let computed = as_scan_condition(&with_operand(condition, &ident(name)), table)?;
-        (!matches!(computed, Expr::IsNull(_) | Expr::IsNotNull(_))).then_some((column, computed))
+        let origin = self.origins.get(column);
+        let Some((number, name)) = origin.filter(|_| !is_nested) else {
+            return is_nested.then(|| with_constants_computed(condition))?.filter(is_comparison);
+        };
+        let computed = with_constants_computed(&with_operand(condition, &ident(name)))?;
+        let is_fit = match sources.get(*number)?.stored() {
+            Some(table) => {
+                is_term(&computed, table)
+                    && !matches!(computed, Expr::IsNull(_) | Expr::IsNotNull(_))
+            }
+            None => is_comparison(&computed),
+        };
+        is_fit.then_some(computed)
     }
 }
 
-/// Returns the stranded slots of an optimized plan. In a join by time buckets all are, since the optimizer derives the bounds of
-/// one side from the constants of the other.
-pub(super) fn find_stranded(plan: &LogicalPlan) -> Result<BTreeSet<usize>> {
-    let needs_constants = plan.exists(|node| Ok(joins_by_bucket(node)))?;
-    let mut stranded = BTreeSet::new();
-    let mut add = |part: &Expr| {
-        stranded.extend(as_test_slot(part).map(|(at, _)| at));
-        Ok(TreeNodeRecursion::Continue)
-    };
-    plan.apply(|node| match node {
-        LogicalPlan::TableScan(_) if !needs_constants => Ok(TreeNodeRecursion::Continue),
-        other => other.apply_expressions(|expr| expr.apply(&mut add)),
-    })?;
-    Ok(stranded)
-}
-
-fn joins_by_bucket(node: &LogicalPlan) -> bool {
-    let LogicalPlan::Join(join) = node else { return false };
-    join.on.iter().flat_map(|(left, right)| [left, right]).any(|key| {
-        let Expr::ScalarFunction(call) = key else { return false };
-        call.name().strip_prefix(KERNEL_PREFIX) == Some("time_bucket")
-    })
-}
-
-/// Offers each operand of AND in the filters and joins of a plan for replacement.
-fn replace_conditions(
-    plan: LogicalPlan,
-    replace: &mut dyn FnMut(&Expr) -> Option<Expr>,
-) -> Result<LogicalPlan> {
-    plan.transform_up(|mut node| {
-        let mut open = Vec::from_iter(match &mut node {
-            LogicalPlan::Filter(filter) => Some(&mut filter.predicate),
-            LogicalPlan::Join(join) => join.filter.as_mut(),
-            _ => None,
-        });
-        while let Some(part) = open.pop() {
-            if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) = part {
-                open.extend([&mut **right, &mut **left]);
-            } else if let Some(new) = replace(part) {
-                *part = new;
-            }
+/// Returns true for `column < literal`, `column IN (literal, …)` and their like.
+fn is_comparison(condition: &Expr) -> bool {
+    use Operator::{Eq, Gt, GtEq, Lt, LtEq};
+    let is_column = |part: &Expr| matches!(part, Expr::Column(_));
+    let is_literal = |part: &Expr| matches!(part, Expr::Literal(..));
+    match condition {
+        Expr::BinaryExpr(BinaryExpr { left, op: Eq | Lt | LtEq | Gt | GtEq, right }) => {
+            (is_column(left) && is_literal(right)) || (is_literal(left) && is_column(right))
         }
-        Ok(Transformed::yes(node))
-    })
-    .data()
-}
-
-/// Returns a condition with another value in the place of its only column.
-fn with_operand(condition: &Expr, operand: &Expr) -> Expr {
-    let changed = condition.clone().transform_up(|part| {
-        Ok(match part {
-            Expr::Column(_) => Transformed::yes(operand.clone()),
-            other => Transformed::no(other),
-        })
-    });
-    changed.data().expect("replacing a column cannot fail")
+        Expr::InList(InList { expr, list, negated: false }) => {
+            is_column(expr) && !list.is_empty() && list.iter().all(is_literal)
+        }
+        _ => false,
+    }
 }
