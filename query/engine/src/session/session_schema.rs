@@ -191,8 +191,8 @@ impl Schema for SessionSchema<'_> {
         }
     }
 
-    fn shows_all_rows(&self, schema: &str, table: &str) -> bool {
-        named_tables::shows_all_rows(self.frame, schema, table)
+    fn shows_all_rows(&self, schema: &str, table: &str) -> Result<bool, hypertide_sql::Error> {
+        named_tables::shows_all_rows(self.frame, schema, table).map_err(Error::into_inner)
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {

@@ -59,9 +59,9 @@ pub trait Schema {
         Ok(None)
     }
 
-    /// Returns true if all who see the results could read all rows of a table without a view.
-    fn shows_all_rows(&self, _schema: &str, _table: &str) -> bool {
-        true
+    /// Returns true if all who see the results could read all rows of a table without a view. Fails if only some of them could.
+    fn shows_all_rows(&self, _schema: &str, _table: &str) -> Result<bool, Error> {
+        Ok(true)
     }
 
     /// Finds a view that a user has defined. The binder asks for it before it asks for a table.

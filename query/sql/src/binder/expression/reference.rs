@@ -66,7 +66,7 @@ impl Binder<'_> {
         }
         if SYSTEM_COLUMNS.contains(&name.as_str())
             && let Some(table) = self.only_table(&name).at(start)?
-            && let Some(value) = self.system_column(&table, &name, start)
+            && let Some(value) = self.system_column(&table, &name, start).at(start)?
         {
             return Ok(value);
         }
@@ -101,7 +101,7 @@ impl Binder<'_> {
         let mut columns = table.columns.iter().filter(|column| column.name == name);
         let Some(found) = columns.next().cloned() else {
             let table = table.clone();
-            let value = self.system_column(&table, &name, start);
+            let value = self.system_column(&table, &name, start).at(start)?;
             return value.ok_or_else(|| self.missing_column(Some(&table_name), &name)).at(start);
         };
         if columns.next().is_some() {
@@ -133,20 +133,23 @@ impl Binder<'_> {
         table: &ScopeTable,
         name: &str,
         start: Location,
-    ) -> Option<Operand> {
-        let definition = table.definition.as_ref()?;
+    ) -> Result<Option<Operand>, Error> {
+        let Some(definition) = &table.definition else { return Ok(None) };
         let value = match name {
-            "ctid" => self.row_address(table)?,
-            "xmax" => definition.xmax.clone()?,
-            _ => {
-                let (value, pg_type) =
-                    self.schema.system_column(&definition.schema, &definition.name, name)?;
-                Scalar { kind: ScalarKind::Constant(value.into()), pg_type }
+            "ctid" => {
+                let shows_keys =
+                    self.schema.shows_all_rows(&definition.schema, &definition.name)?;
+                self.row_address(table, shows_keys)
             }
+            "xmax" => definition.xmax.clone(),
+            _ => (self.schema.system_column(&definition.schema, &definition.name, name)).map(
+                |(value, pg_type)| Scalar { kind: ScalarKind::Constant(value.into()), pg_type },
+            ),
         };
+        let Some(value) = value else { return Ok(None) };
         value.each_column(&mut |id| self.uses.push((id, start)));
         self.uses.extend(table.marker.map(|marker| (marker, start)));
-        Some(where_present(table, Operand::new(value.kind, value.pg_type, start)))
+        Ok(Some(where_present(table, Operand::new(value.kind, value.pg_type, start))))
     }
 
     fn missing_column(&self, table: Option<&str>, name: &str) -> Error {

@@ -32,17 +32,14 @@ pub(in crate::binder) struct NumberedScan {
 }
 
 impl Binder<'_> {
-    /// Returns the `ctid` of a table's rows; `None` if they have none here.
-    pub(super) fn row_address(&mut self, table: &ScopeTable) -> Option<Scalar> {
+    /// Returns the `ctid` of a table's rows; `None` if they have none here. A view or a routine may show the addresses, and hide
+    /// their keys.
+    pub(super) fn row_address(&mut self, table: &ScopeTable, shows_keys: bool) -> Option<Scalar> {
         let definition = table.definition.as_ref().filter(|own| own.has_addresses)?;
         let level = self.facts(table.columns.first()?.id).level;
         let columns = table.columns.iter().map(|own| column(own.id, own.pg_type));
         let columns: Vec<Scalar> = columns.collect();
-        // A view or a routine may show the addresses, and hide their keys.
-        let keys = match self.schema.shows_all_rows(&definition.schema, &definition.name) {
-            true => definition.required_columns.as_slice(),
-            false => &[],
-        };
+        let keys = if shows_keys { definition.required_columns.as_slice() } else { &[] };
         if !definition.primary_key.is_empty() {
             return Some(keyed_address(first_number(), &columns, keys));
         }
