@@ -1,6 +1,7 @@
 //! Read barriers: the log index that a linearizable read must have applied.
 //!
-//! While the log is calm, a quorum read confirms this node's own index. Otherwise the leader tells its commit index.
+//! While the log is calm, a quorum read confirms this node's own index. Otherwise the leader tells its commit index. A single voter
+//! confirms it on the thread of the reader.
 //!
 //! Only one request is in progress at a time, for all readers that were waiting when it started. A reader
 //! that arrives later waits for the next request, because the answer to the current one may be older than the last
@@ -104,9 +105,14 @@ impl Barrier {
     /// Returns the index that a read starting now must have applied.
     pub(crate) async fn index(&self, deadline: Instant) -> Result<u64, Error> {
         let request = self.leader.majority().request();
-        let index = tokio::select! {
-            index = self.ask_until(deadline) => index?,
-            () = request.hopeless() => return Err(Error::NoMajority),
+        // Readers that never wait must still let other tasks run.
+        tokio::task::coop::consume_budget().await;
+        let index = match self.leader.group().read_alone() {
+            Some(index) => index,
+            None => tokio::select! {
+                index = self.ask_until(deadline) => index?,
+                () = request.hopeless() => return Err(Error::NoMajority),
+            },
         };
         request.answered();
         Ok(index)

@@ -368,6 +368,11 @@ impl Group {
         read.confirm(&self.peers).await
     }
 
+    /// Like [`Group::quorum_read`], but only if this node is the only voter.
+    pub(crate) fn read_alone(&self) -> Option<u64> {
+        QuorumRead::confirm_alone(&self.raft.metrics().borrow(), &self.log_end)
+    }
+
     /// Returns an upper bound on the indexes of the entries that this node has acknowledged, except for those of a snapshot.
     pub(super) fn log_end(&self) -> u64 {
         self.log_end.get()

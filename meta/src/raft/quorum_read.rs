@@ -73,6 +73,15 @@ impl QuorumRead {
         Some(Self { applied, witnesses: witnesses.collect::<Option<_>>()? })
     }
 
+    /// Returns the applied index if this node is the only voter, and so needs no witness.
+    pub(super) fn confirm_alone(
+        metrics: &RaftMetrics<u64, BasicNode>,
+        own_end: &LogEnd,
+    ) -> Option<u64> {
+        let is_alone = metrics.membership_config.membership().voter_ids().eq([metrics.id]);
+        Some(is_alone.then(|| Self::new(metrics, own_end, 0))??.applied)
+    }
+
     /// Asks the witnesses. Returns the applied index if all of them confirm it.
     pub(super) async fn confirm(self, peers: &Peers) -> Option<u64> {
         let ask = async |(id, address)| peers.client(id, address).log_end().await;
@@ -134,6 +143,20 @@ mod tests {
         own_end.raise_to(end);
         let read = QuorumRead::new(metrics, &own_end, turn)?;
         Some(read.witnesses.into_iter().map(|(id, _)| id).collect())
+    }
+
+    #[test]
+    fn only_a_single_voter_that_has_applied_its_log_reads_alone() {
+        let read = |configs: &[&[u64]], end| {
+            let own_end = LogEnd::default();
+            own_end.raise_to(end);
+            QuorumRead::confirm_alone(&calm(configs), &own_end)
+        };
+        assert_eq!(read(&[&[1]], 7), Some(7));
+        assert_eq!(read(&[&[1]], 8), None);
+        for others in [&[&[2][..]][..], &[&[1, 2]], &[&[1, 2, 3]], &[&[1], &[1, 2]]] {
+            assert_eq!(read(others, 7), None, "{others:?}");
+        }
     }
 
     #[test]
