@@ -35,6 +35,7 @@ mod catalog_type;
 mod column_domain;
 mod enum_type;
 pub mod interval_modifier;
+mod recent_schemas;
 mod row_rules;
 mod summary_type;
 mod unique_key;
@@ -511,8 +512,10 @@ impl TableSchema {
     /// Returns the Arrow schema with the column names that users see.
     #[must_use]
     pub fn to_arrow(&self) -> SchemaRef {
-        let fields: Vec<Field> = self.columns.iter().map(Column::to_field).collect();
-        Arc::new(Schema::new(fields))
+        recent_schemas::find_or_derive(&self.columns, || {
+            let fields: Vec<Field> = self.columns.iter().map(Column::to_field).collect();
+            Arc::new(Schema::new(fields))
+        })
     }
 }
 
@@ -553,6 +556,16 @@ mod tests {
         for column_type in types {
             let field = column("x", column_type).to_field();
             assert_eq!(ColumnType::of_field(&field), Some(column_type));
+        }
+    }
+
+    #[test]
+    fn the_arrow_schema_follows_each_change_of_a_column() {
+        let mut table = TableSchema::of(vec![column("a", ColumnType::Varchar(1))]);
+        for length in (1..20).chain(1..20) {
+            table.columns[0].column_type = ColumnType::Varchar(length);
+            assert_eq!(*table.to_arrow().field(0), table.columns[0].to_field());
+            assert!(Arc::ptr_eq(&table.to_arrow(), &table.to_arrow()));
         }
     }
 

@@ -7,6 +7,7 @@ use arrow::{
     compute::filter_record_batch,
     datatypes::{Field, Schema},
 };
+use datafusion::common::HashMap;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::Error;
@@ -89,6 +90,10 @@ pub(crate) fn differing_columns(old: &RecordBatch, new: &RecordBatch) -> Vec<usi
 
 /// Returns rows of NULLs with the columns of `model`.
 pub(super) fn null_rows(model: &RecordBatch, count: usize) -> Result<RecordBatch, Error> {
-    let columns = model.columns().iter().map(|array| new_null_array(array.data_type(), count));
+    let mut by_type = HashMap::new();
+    let columns = model.columns().iter().map(|array| {
+        let nulls = by_type.entry(array.data_type());
+        Arc::clone(nulls.or_insert_with(|| new_null_array(array.data_type(), count)))
+    });
     Ok(RecordBatch::try_new(model.schema(), columns.collect())?)
 }

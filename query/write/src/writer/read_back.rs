@@ -43,8 +43,8 @@ impl Writer {
             let is_whole =
                 |rid: &_| self.trailing.completes(share, *rid) && !self.is_sync_due(share, *rid);
             let chunk = image.catalog.chunk(share.chunk.id);
-            share.readable_count() == 0
-                || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))
+            chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))
+                || share.readable_count() == 0
         })
     }
 

@@ -274,7 +274,10 @@ impl Writer {
                 }
                 continue;
             }
-            if self.failed.is_some() || self.missing(members) != before {
+            if self.failed.is_some()
+                || self.has_acked_any(&before)
+                || self.missing(members) != before
+            {
                 progressed = Instant::now();
                 continue;
             }
@@ -288,6 +291,16 @@ impl Writer {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Returns true if a disk has acknowledged the first part that it lacked. Unlike [`Self::missing`], it skips all other chunks.
+    fn has_acked_any(&self, lacked: &BTreeMap<Rid, Vec<(ChunkId, u32)>>) -> bool {
+        lacked.iter().any(|(rid, parts)| {
+            parts.first().is_some_and(|(chunk, number)| {
+                let acked = self.shares.get(chunk).and_then(|share| share.acks.get(rid));
+                acked.is_some_and(|acked| acked.contains(*number))
+            })
+        })
     }
 
     /// Returns the error for parts that some disks did not store in time: their last reason, if it is one that the user

@@ -36,6 +36,8 @@ pub(super) struct Share {
     pub(super) earlier_tables: Vec<(WriteMark, Arc<Table>)>,
     /// The parts that are not void, by their numbers.
     parts: BTreeMap<u32, LoggedPart>,
+    /// The next number. Each statement asks all shares for it, and `parts` may be deep.
+    count: u32,
     pub(super) rows: u64,
     /// Set if the parts include a tombstone: the epoch in which every replica must acknowledge the parts.
     pub(super) keyed: Option<Epoch>,
@@ -90,6 +92,7 @@ impl Share {
             table,
             earlier_tables: Vec::new(),
             parts: BTreeMap::new(),
+            count: 0,
             rows: 0,
             keyed: None,
             delays_seal: false,
@@ -116,12 +119,15 @@ impl Share {
         self.needs_release = false;
         let number = self.count();
         self.parts.insert(number, logged);
+        self.recount();
         number
     }
 
     /// Removes the last part, which no disk has received, for another one with its number.
     pub(super) fn pop_unsent(&mut self) -> LoggedPart {
-        self.parts.pop_last().expect("it has a part").1
+        let (_, logged) = self.parts.pop_last().expect("it has a part");
+        self.recount();
+        logged
     }
 
     /// Makes the parts since a mark void, and returns their rows and tombstones. `has_unanswered` is true if a disk may hold
@@ -140,6 +146,7 @@ impl Share {
         }
         let part = Tombstone::undoing(from).encode().expect("an undo part is small");
         self.parts.insert(number, LoggedPart::new(mark, PartKind::Undo, part));
+        self.recount();
         self.rows -= void.values().map(|logged| u64::from(logged.part.rows)).sum::<u64>();
         let tombstones = self.parts.values().filter_map(|logged| match logged.kind {
             PartKind::Tombstone(times) => Some(times),
@@ -163,6 +170,7 @@ impl Share {
     /// Numbers the rows and tombstones from 0, for a new transaction id.
     pub(super) fn renumber(&mut self) {
         self.parts = (0..).zip(self.content().map(|(_, logged)| logged.clone())).collect();
+        self.recount();
         self.keyed = self.keyed.map(|_| self.chunk.epoch);
         self.renewed_below = 0;
         self.witnessed.clear();
@@ -236,9 +244,14 @@ impl Share {
         parts.filter(|(_, logged)| logged.kind != PartKind::Undo)
     }
 
-    /// Returns the next number. The last part is never void.
-    pub(super) fn count(&self) -> u32 {
-        self.parts.last_key_value().map_or(0, |(number, _)| number + 1)
+    /// Returns the next number.
+    pub(super) const fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// Follows a change of the parts. The last one is never void.
+    fn recount(&mut self) {
+        self.count = self.parts.last_key_value().map_or(0, |(number, _)| number + 1);
     }
 
     /// Returns the number of parts that the transaction reads. It leaves out undo parts at the end, so that they can travel with

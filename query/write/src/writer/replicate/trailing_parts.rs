@@ -86,6 +86,9 @@ impl TrailingParts {
 
     /// Returns true if a replica has all parts that the transaction reads, or gets the rest in the background.
     pub(in crate::writer) fn completes(&self, share: &Share, rid: Rid) -> bool {
+        if share.lacking(rid).next().is_none() {
+            return true;
+        }
         let trail = self.trails.get(&(share.chunk.id, rid));
         let trail = trail.filter(|own| !own.has_failed.load(Ordering::Relaxed));
         let count = share.readable_count();
