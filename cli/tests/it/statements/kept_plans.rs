@@ -15,10 +15,13 @@ const TABLES: &str = "
         AS $$BEGIN RETURN x * coalesce(current_setting('my.scale', true), '2')::int; END$$";
 
 /// Queries that have one plan for all values of `#`.
-const SHARED: [&str; 24] = [
+const SHARED: [&str; 27] = [
     "t, v - lag(v) OVER (ORDER BY t) FROM m WHERE id = #",
     "* FROM (SELECT t, id, rank() OVER (PARTITION BY id ORDER BY t) AS n FROM m) r WHERE n = 2 AND id = #",
     "id, sum(v) FROM m WHERE t > # GROUP BY id HAVING count(*) > 3",
+    "id, avg(v) FROM m GROUP BY id HAVING max(t) < 190 + # AND avg(v::float8) >= # / 2::float8",
+    "id, count(*) FROM m GROUP BY id HAVING max(id) > # AND 10 / max(id) > 0 AND 1 / max(id::float8) > 0",
+    "name, total FROM d LEFT JOIN totals ON device = id WHERE total > 55 + #",
     "t, v FROM m WHERE id = # AND v % 2 = 0",
     "DISTINCT v, id FROM m WHERE id IN (#, 0)",
     "* FROM totals WHERE device = #",
@@ -65,6 +68,7 @@ async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
             let sql = format!("SELECT {} ORDER BY 1, 2", query.replace('#', value));
             let found = format_answer(&client, &sql).await;
             assert_eq!(found, format_answer(&judge, &sql).await, "{sql}");
+            assert!(!found.starts_with("ERROR"), "{sql}");
         }
         if hits() < before + 2 {
             planned.push(query);
@@ -93,6 +97,21 @@ async fn sessions_that_share_a_plan_keep_their_own_rows_and_functions() {
     });
     futures::future::join_all(sessions).await;
     assert!(count_hits(&cluster) >= 48);
+}
+
+#[tokio::test]
+async fn a_call_that_the_optimizer_makes_constant_still_reaches_the_scan() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    client.batch_execute(TABLES).await.unwrap();
+    let sql = "EXPLAIN SELECT count(*) FROM (SELECT t, 600 AS k FROM m) r WHERE t > scaled(k)";
+    for _ in 0..4 {
+        let plan = format_answer(&client, sql).await;
+        assert!(
+            !plan.contains("scaled") && !plan.contains("ERROR") && !plan.contains("read=1"),
+            "{plan}"
+        );
+    }
 }
 
 const AGGREGATES: &str = "
@@ -143,6 +162,7 @@ async fn panels_on_continuous_aggregates_share_plans_and_follow_each_change() {
                 let sql = format!("SELECT {sql} ORDER BY 1, 2, 3");
                 let found = format_answer(&client, &sql).await;
                 assert_eq!(found, format_answer(&judge, &sql).await, "{change}: {sql}");
+                assert!(found.contains('|'), "{change}: {sql}: {found}");
             }
             assert!(count_hits(&cluster) > before, "{change}: {query}");
         }

@@ -62,14 +62,17 @@ pub(super) struct ShapeLinker<'a> {
 }
 
 impl ShapeLinker<'_> {
-    /// Finds the plans of a shape and the rows of its scans. `has_other_tables` is true if the plan around it has any.
+    /// Finds the plans of a shape and the rows of its scans; `None` if it has no plans. `has_other_tables` is true if the plan around it has any.
     pub(super) fn link<'a>(
         &'a mut self,
         shape: &'a mut QueryShape,
         has_other_tables: bool,
-    ) -> BoxFuture<'a, Result<LinkedShape>> {
+    ) -> BoxFuture<'a, Result<Option<LinkedShape>>> {
         Box::pin(async move {
             let (plans, was_cached) = self.find_plans(shape)?;
+            if plans.needs_functions {
+                return Ok(None);
+            }
             let mut plan = plans.optimized.clone();
             if shape.has_own_operators {
                 plan = self.conditions.put_into(shape.calls.put_into(plan)?, &|_| true)?;
@@ -98,7 +101,7 @@ impl ShapeLinker<'_> {
             }
             let is_new = |input: &_| matches!(input, ScanInput::Nested(own, _) if !own.was_cached);
             let was_cached = was_cached && !inputs.iter().any(is_new);
-            Ok(LinkedShape { plans, was_cached, shares_operators, plan, inputs })
+            Ok(Some(LinkedShape { plans, was_cached, shares_operators, plan, inputs }))
         })
     }
 
@@ -175,12 +178,12 @@ impl ShapeLinker<'_> {
         let filters = unnormalize_cols(scan.filters.iter().map(filled));
         let plan = groups.plan_rows(self.ctx, scan.projection.as_deref(), &filters).await?;
         let columns = groups.schema();
-        Ok(match QueryShape::split(&plan, true, self.conditions, self.ctx)? {
-            Some(mut own) => {
-                ScanInput::Nested(self.link(&mut own, has_other_tables).await?, columns)
-            }
-            None => ScanInput::Other(PlannedRows::source(self.ctx.optimize(&plan)?, columns)),
-        })
+        if let Some(mut shape) = QueryShape::split(&plan, true, self.conditions, self.ctx)?
+            && let Some(linked) = self.link(&mut shape, has_other_tables).await?
+        {
+            return Ok(ScanInput::Nested(linked, columns));
+        }
+        Ok(ScanInput::Other(PlannedRows::source(self.ctx.optimize(&plan)?, columns)))
     }
 }
 

@@ -24,6 +24,7 @@ use super::{
     linked_shape::{LinkedShape, ScanInput, ShapeLinker},
     plan_copy::replace_rows,
     query_shape::QueryShape,
+    shape_calls::needs_functions,
     shape_sources::ShapeSource,
     slot_conditions::{SlotConditions, find_stranded},
 };
@@ -44,11 +45,8 @@ pub(super) async fn plan_by_shape(plan: &LogicalPlan, ctx: &QueryContext) -> Res
         return Ok(None);
     };
     let mut linker = ShapeLinker { cache, ctx, conditions: &mut conditions };
-    let linked = linker.link(&mut shape, false).await?;
-    let mut local = find_operators(&linked, ctx).await?;
-    if linked.inputs.iter().any(|input| matches!(input, ScanInput::Nested(..))) {
-        local = conditions.put_into_operators(local, ctx)?;
-    }
+    let Some(linked) = linker.link(&mut shape, false).await? else { return Ok(None) };
+    let local = conditions.put_into_operators(find_operators(&linked, ctx).await?, ctx)?;
     ctx.distribute_plan(shape.gap_bounds.put_into(local)?).map(Some)
 }
 
@@ -112,6 +110,7 @@ impl PlanCache {
         let plans = Arc::new(LocalPlans {
             number: is_kept.then(|| NEXT_NUMBER.fetch_add(1, Ordering::Relaxed)),
             stranded: find_stranded(&optimized, shape.is_nested)?,
+            needs_functions: !shape.calls.is_empty() && needs_functions(&optimized)?,
             optimized,
             tables: tables().cloned().collect(),
             variants: PlanVariants::new(),
@@ -131,6 +130,8 @@ pub(super) struct LocalPlans {
     pub(super) optimized: LogicalPlan,
     /// If there are any, the shape has no plans. Those with their conditions do.
     pub(super) stranded: BTreeSet<usize>,
+    /// True if each execution must be optimized with its own functions.
+    pub(super) needs_functions: bool,
     tables: Vec<StoredTable>,
     variants: PlanVariants<LocalVariant>,
 }

@@ -2,7 +2,11 @@
 //! [conditions](super::slot_conditions), [tables](super::shape_sources), [functions](super::shape_calls) and
 //! [bounds of gap filling](super::gap_bounds).
 
-use std::{collections::HashMap, iter::zip, sync::LazyLock};
+use std::{
+    collections::{HashMap, HashSet},
+    iter::zip,
+    sync::LazyLock,
+};
 
 use datafusion::{
     common::{
@@ -22,7 +26,7 @@ use super::{
     is_small,
     shape_calls::{ShapeCalls, fold_calls},
     shape_sources::{ShapeSource, SourceSlot},
-    slot_conditions::{SlotConditions, with_operand},
+    slot_conditions::{SlotConditions, source_of_rows, with_operand},
 };
 use crate::{
     catalog_function::calls_catalog_function,
@@ -55,6 +59,8 @@ pub(super) struct QueryShape {
 #[derive(Default)]
 struct ColumnOrigins {
     origins: HashMap<Column, (usize, String)>,
+    /// The columns with results of aggregate functions.
+    aggregated: HashSet<Column>,
     has_volatile_values: bool,
 }
 
@@ -128,8 +134,17 @@ impl ColumnOrigins {
                     self.origins.insert(column.clone(), (number, column.name));
                 }
             }
-            Projection(own) => self.add_copies(plan, &own.expr),
-            Aggregate(own) => self.add_copies(plan, &own.group_expr),
+            Projection(own) => {
+                self.add_copies(plan, &own.expr);
+                if matches!(source_of_rows(plan), Aggregate(_)) {
+                    self.add_results(plan, &own.expr);
+                }
+            }
+            Aggregate(own) => {
+                self.add_copies(plan, &own.group_expr);
+                let columns = plan.schema().columns().into_iter();
+                self.aggregated.extend(columns.rev().take(own.aggr_expr.len()));
+            }
             SubqueryAlias(_) | Union(_) => {
                 let first = plan.inputs().first()?.schema().columns();
                 self.add_copies(plan, &Vec::from_iter(first.into_iter().map(Expr::Column)));
@@ -154,7 +169,15 @@ impl ColumnOrigins {
         }
     }
 
-    /// Returns a condition with computed constants, if it is on one column, rejects NULL, and is likely to reach a scan.
+    fn add_results(&mut self, plan: &LogicalPlan, values: &[Expr]) {
+        for (field, value) in zip(plan.schema().iter(), values) {
+            if value.column_refs().iter().any(|own| self.aggregated.contains(own)) {
+                self.aggregated.insert(field.into());
+            }
+        }
+    }
+
+    /// Returns a condition with computed constants, if it is on one column, rejects NULL, and its slot is unlikely to strand.
     fn compute_comparison(
         &self,
         condition: &Expr,
@@ -162,10 +185,10 @@ impl ColumnOrigins {
         is_nested: bool,
     ) -> Option<Expr> {
         let [column] = Vec::from_iter(condition.column_refs())[..] else { return None };
-        let origin = self.origins.get(column);
-        let Some((number, name)) = origin.filter(|_| !is_nested) else {
-            return is_nested.then(|| with_constants_computed(condition))?.filter(is_comparison);
-        };
+        if is_nested || self.aggregated.contains(column) {
+            return with_constants_computed(condition).filter(is_comparison);
+        }
+        let (number, name) = self.origins.get(column)?;
         let computed = with_constants_computed(&with_operand(condition, &ident(name)))?;
         let is_fit = match sources.get(*number)?.stored() {
             Some(table) => {
@@ -178,11 +201,12 @@ impl ColumnOrigins {
     }
 }
 
-/// Returns true for `column < literal`, `column IN (literal, …)` and their like.
+/// Returns true for `column < literal`, `column IN (literal, …)` and their like. With NULL, the optimizer drops the other
+/// conditions, which might fail.
 fn is_comparison(condition: &Expr) -> bool {
     use Operator::{Eq, Gt, GtEq, Lt, LtEq};
     let is_column = |part: &Expr| matches!(part, Expr::Column(_));
-    let is_literal = |part: &Expr| matches!(part, Expr::Literal(..));
+    let is_literal = |part: &Expr| part.as_literal().is_some_and(|value| !value.is_null());
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op: Eq | Lt | LtEq | Gt | GtEq, right }) => {
             (is_column(left) && is_literal(right)) || (is_literal(left) && is_column(right))

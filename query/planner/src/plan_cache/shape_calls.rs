@@ -68,21 +68,29 @@ impl ShapeCalls {
 /// Computes the calls without columns, as the optimizer would. Their values may exclude chunks, and let operators move to data nodes.
 pub(super) fn fold_calls(plan: LogicalPlan, ctx: &QueryContext) -> Result<LogicalPlan> {
     let config = OptimizerContext::new_with_config_options(Arc::clone(ctx.config().options()));
-    let is_constant = |part: &Expr| {
-        let is_call = matches!(part, Expr::ScalarFunction(call) if reads_catalog(&call.func));
-        Ok(is_call && !part.any_column_refs() && !part.is_volatile())
-    };
-    plan.transform_up(|node| {
-        let search = node.apply_expressions(|expr| match expr.exists(is_constant)? {
-            true => Ok(TreeNodeRecursion::Stop),
-            false => Ok(TreeNodeRecursion::Continue),
-        });
-        match search? {
-            TreeNodeRecursion::Stop => SimplifyExpressions::new().rewrite(node, &config),
-            TreeNodeRecursion::Continue | TreeNodeRecursion::Jump => Ok(Transformed::no(node)),
-        }
+    plan.transform_up(|node| match has_constant_call(&node, reads_catalog)? {
+        true => SimplifyExpressions::new().rewrite(node, &config),
+        false => Ok(Transformed::no(node)),
     })
     .data()
+}
+
+/// Returns true if the optimizer would have computed a call in this result of it, had it known the function.
+pub(super) fn needs_functions(optimized: &LogicalPlan) -> Result<bool> {
+    optimized.exists(|node| has_constant_call(node, |function| function.inner().is::<CallSlot>()))
+}
+
+/// Returns true if one operator calls a chosen function that is not volatile, and without columns.
+fn has_constant_call(node: &LogicalPlan, is_chosen: fn(&ScalarUDF) -> bool) -> Result<bool> {
+    let is_constant = |part: &Expr| {
+        let is_call = matches!(part, Expr::ScalarFunction(call) if is_chosen(&call.func));
+        Ok(is_call && !part.any_column_refs() && !part.is_volatile())
+    };
+    let search = node.apply_expressions(|expr| match expr.exists(is_constant)? {
+        true => Ok(TreeNodeRecursion::Stop),
+        false => Ok(TreeNodeRecursion::Continue),
+    });
+    Ok(search? == TreeNodeRecursion::Stop)
 }
 
 /// Offers the function of each call for replacement by one with the same name and type.

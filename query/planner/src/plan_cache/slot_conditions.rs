@@ -90,12 +90,15 @@ impl SlotConditions {
 /// Returns the stranded slots of an optimized plan. In a join by time buckets all are, since the optimizer derives the bounds of
 /// one side from the constants of the other.
 ///
-/// A slot may stay right above rows of the access node, where no constant excludes a chunk. If the plan `has_chosen_times`, as that of
+/// A slot may stay right above groups, or rows of the access node, where no constant excludes a chunk. If the plan `has_chosen_times`, as that of
 /// a continuous aggregate, it may stay above any scan.
 pub(super) fn find_stranded(plan: &LogicalPlan, has_chosen_times: bool) -> Result<BTreeSet<usize>> {
     let needs_constants = plan.exists(|node| Ok(joins_by_bucket(node)))?;
-    let keeps_slots = |rows: &LogicalPlan| {
-        kind_below(rows).is_some_and(|kind| has_chosen_times || kind == SourceKind::Rows)
+    let keeps_slots = |rows: &LogicalPlan| match source_of_rows(rows) {
+        LogicalPlan::TableScan(scan) => {
+            has_chosen_times || SourceSlot::of_scan(scan).kind == SourceKind::Rows
+        }
+        other => matches!(other, LogicalPlan::Aggregate(_)),
     };
     let mut stranded = BTreeSet::new();
     let mut add = |part: &Expr| {
@@ -118,13 +121,12 @@ pub(super) fn find_stranded(plan: &LogicalPlan, has_chosen_times: bool) -> Resul
     Ok(stranded)
 }
 
-/// Returns the kind of the table whose rows a plan only filters and projects.
-fn kind_below(plan: &LogicalPlan) -> Option<SourceKind> {
+/// Returns the operator whose rows a plan only filters and projects.
+pub(super) fn source_of_rows(plan: &LogicalPlan) -> &LogicalPlan {
     match plan {
-        LogicalPlan::TableScan(scan) => Some(SourceSlot::of_scan(scan).kind),
-        LogicalPlan::Projection(own) => kind_below(&own.input),
-        LogicalPlan::Filter(own) => kind_below(&own.input),
-        _ => None,
+        LogicalPlan::Projection(own) => source_of_rows(&own.input),
+        LogicalPlan::Filter(own) => source_of_rows(&own.input),
+        other => other,
     }
 }
 
