@@ -94,7 +94,7 @@ pub(super) struct SessionFacts {
     pub(super) is_read_only: bool,
     pub(super) taken_values: Arc<TakenValues>,
     pub(super) sequence_calls: SequenceCalls,
-    current_user: String,
+    pub(super) current_user: String,
     pub(super) client_role: String,
     session_user: String,
     pub(super) waiter: LockWaiter,

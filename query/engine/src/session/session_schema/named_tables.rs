@@ -75,8 +75,8 @@ pub(super) fn secured_table<'a>(frame: &'a Frame, rows: &TableDefinition) -> Opt
     table_of(frame, &rows.schema, &rows.name).filter(|table| is_secured(frame, table))
 }
 
-/// Returns true if a table or a chunk has no row security, and the client's role may read it. So a statement and its routines get one
-/// answer. Fails in code that must hide from its own role what its caller shows.
+/// Returns true if a table or a chunk has no row security, and both the client's role and that of the frame may read it. A statement
+/// and its routines need one answer, so it fails in a routine that must hide from its own role what its caller shows.
 pub(super) fn shows_all_rows(frame: &Frame, schema: &str, name: &str) -> Result<bool, Error> {
     let Some(table) = table_of(frame, schema, name) else { return Ok(false) };
     let may_read = |role: &str| {
@@ -84,16 +84,15 @@ pub(super) fn shows_all_rows(frame: &Frame, schema: &str, name: &str) -> Result<
         rights.check(Right::Read, Object::Table(table)).is_ok()
     };
     let is_shown = !is_secured(frame, table) && may_read(&frame.facts.client_role);
-    let role = frame.rights.name();
+    let role = &frame.facts.current_user;
     if is_shown && !may_read(role) {
-        let what = format_args!("ctid of table \"{name}\" in code that runs as role \"{role}\"");
+        let what =
+            format_args!("ctid of table \"{name}\" in a function that runs as role \"{role}\"");
         return Err(Error::unsupported(what)
             .with_detail("The caller's ctid holds keys of the table, which that role may not read.")
-            .with_hint(
-                "Grant it SELECT on the table, or run the statement after SET ROLE to it.",
-            ));
+            .with_hint("Grant it SELECT on the table."));
     }
-    Ok(is_shown)
+    Ok(is_shown && may_read(frame.rights.name()))
 }
 
 fn table_of<'a>(frame: &'a Frame, schema: &str, name: &str) -> Option<&'a Table> {
