@@ -68,7 +68,8 @@ async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
             let sql = format!("SELECT {} ORDER BY 1, 2", query.replace('#', value));
             let found = format_answer(&client, &sql).await;
             assert_eq!(found, format_answer(&judge, &sql).await, "{sql}");
-            assert!(!found.starts_with("ERROR"), "{sql}");
+            let lacks_bounds = sql.contains("gapfill") && sql.contains("NULL");
+            assert_eq!(found.starts_with("ERROR"), lacks_bounds, "{sql}");
         }
         if hits() < before + 2 {
             planned.push(query);
