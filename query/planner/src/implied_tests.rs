@@ -179,6 +179,7 @@ mod tests {
             (PrefixMatch::Regex, "(^)?ab", "true"),
             (PrefixMatch::Regex, "ab", "true"),
             (PrefixMatch::Regex, "^ab(", "true"),
+            (PrefixMatch::Regex, "^ab(((a{255}){255}){255}){255}", "true"),
         ] {
             let terms =
                 kind.tests(argument).into_iter().map(|test| Term { column: "v".into(), test });

@@ -64,7 +64,10 @@ impl Match {
 impl Regex {
     /// Compiles a pattern.
     pub(super) fn new(pattern: &str, options: Options) -> Result<Self, Error> {
-        let parsed = parser::parse(pattern, options)?;
+        Self::compile(&parser::parse(pattern, options)?)
+    }
+
+    fn compile(parsed: &parser::Parsed) -> Result<Self, Error> {
         Ok(Self {
             prefilter: Prefilter::new(&parsed.syntax)?,
             program: Program::new(&parsed.syntax, parsed.ignore_case)?,
@@ -105,14 +108,13 @@ impl Regex {
     }
 }
 
-/// Returns the beginning of all texts that match a pattern. It is empty for an invalid one, whose error the match reports.
+/// Returns the beginning of all texts that match a pattern. It is empty for an invalid or too complex one, whose error the match reports.
 #[must_use]
 pub fn regex_prefix(pattern: &str) -> String {
+    let Ok(parsed) = parser::parse(pattern, Options::default()) else { return String::new() };
     let mut prefix = None;
-    if let Ok(parsed) = parser::parse(pattern, Options::default()) {
-        parsed.syntax.extend_prefix(&mut prefix);
-    }
-    prefix.unwrap_or_default()
+    parsed.syntax.extend_prefix(&mut prefix);
+    prefix.filter(|_| Regex::compile(&parsed).is_ok()).unwrap_or_default()
 }
 
 /// Iterator over the matches in a text.
