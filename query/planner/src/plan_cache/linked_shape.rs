@@ -49,7 +49,7 @@ pub(super) struct LinkedShape {
 
 pub(super) enum ScanInput {
     Stored(Arc<FilteredTable>),
-    Nested(LinkedShape, SchemaRef),
+    Nested(Box<LinkedShape>, SchemaRef),
     /// A table that is scanned as in a plan without a shape.
     Other(Arc<dyn TableSource>),
 }
@@ -181,7 +181,7 @@ impl ShapeLinker<'_> {
         if let Some(mut shape) = QueryShape::split(&plan, true, self.conditions, self.ctx)?
             && let Some(linked) = self.link(&mut shape, has_other_tables).await?
         {
-            return Ok(ScanInput::Nested(linked, columns));
+            return Ok(ScanInput::Nested(Box::new(linked), columns));
         }
         Ok(ScanInput::Other(PlannedRows::source(self.ctx.optimize(&plan)?, columns)))
     }

@@ -38,7 +38,7 @@ impl ShapeCalls {
 
     /// Takes the functions out of a plan.
     pub(super) fn take_from(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        replace_functions(plan, &mut |function| {
+        replace_functions(plan, |function| {
             if !reads_catalog(function) {
                 return Ok(None);
             }
@@ -58,7 +58,7 @@ impl ShapeCalls {
 
     /// Puts them into the optimized form of that plan.
     pub(super) fn put_into(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        replace_functions(plan, &mut |function| {
+        replace_functions(plan, |function| {
             let slot = function.inner().downcast_ref::<CallSlot>();
             Ok(slot.map(|own| Arc::clone(self.0.get(own.number).expect("the shapes are equal"))))
         })
@@ -96,7 +96,7 @@ fn has_constant_call(node: &LogicalPlan, is_chosen: fn(&ScalarUDF) -> bool) -> R
 /// Offers the function of each call for replacement by one with the same name and type.
 fn replace_functions(
     plan: LogicalPlan,
-    replace: &mut dyn FnMut(&Arc<ScalarUDF>) -> Result<Option<Arc<ScalarUDF>>>,
+    mut replace: impl FnMut(&Arc<ScalarUDF>) -> Result<Option<Arc<ScalarUDF>>>,
 ) -> Result<LogicalPlan> {
     let mut replace_call = |mut part: Expr| {
         if let Expr::ScalarFunction(call) = &mut part
