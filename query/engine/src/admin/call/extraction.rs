@@ -8,8 +8,8 @@ use hypertide_sql::parser::{
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    Expr, FunctionArg, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor,
-    TableWithJoins, With,
+    Expr, FunctionArg, FunctionArguments, Query, Select, SelectItem, SetExpr, Statement as Ast,
+    TableFactor, TableWithJoins, With,
 };
 
 use super::{
@@ -129,7 +129,19 @@ impl CallExtraction {
             select.projection = std::mem::take(&mut select_in(&mut result).projection);
             return Ok(());
         }
-        self.take_values(&mut select.projection)
+        if !has_one_set(&select.projection) {
+            return self.take_values(&mut select.projection);
+        }
+        change_expressions(&mut select.projection, |expr| match function_of(expr) {
+            Some(admin) if admin.returns_set() => {
+                let mut result = self.take_once(expr, admin.name.to_owned())?;
+                select.from = std::mem::take(&mut select_in(&mut result).from);
+                *expr = Expr::Identifier(quoted_name(admin.name));
+                Ok(())
+            }
+            Some(_) => self.take_values(expr),
+            None => Ok(()),
+        })
     }
 
     /// Takes the calls that run for each row of a query, after those that give their rows and arguments.
@@ -320,6 +332,28 @@ fn has_late_call(tree: &dyn SyntaxTree) -> bool {
         ControlFlow::Continue(())
     });
     found.is_break()
+}
+
+/// Returns true if one call in a select list returns a set, which gives the rows. In CASE, COALESCE or a subquery it is a single value.
+fn has_one_set(items: &dyn SyntaxTree) -> bool {
+    let sets_in = |tree: &dyn SyntaxTree| {
+        functions_in(tree).into_iter().filter(|admin| admin.returns_set()).count()
+    };
+    let enclosed = walk_expressions(items, |expr| {
+        let takes_values = match expr {
+            Expr::Function(call) => {
+                matches!(call.args, FunctionArguments::Subquery(_))
+                    || call.name.to_string().eq_ignore_ascii_case("coalesce")
+            }
+            Expr::Case { .. } | Expr::Subquery(_) | Expr::Exists { .. } => true,
+            other => matches!(other, Expr::InSubquery { .. }),
+        };
+        match takes_values && sets_in(expr) > 0 {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    });
+    enclosed.is_continue() && sets_in(items) == 1
 }
 
 /// Returns true if a call has another one in its arguments.
