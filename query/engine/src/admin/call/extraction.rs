@@ -129,7 +129,7 @@ impl CallExtraction {
             select.projection = std::mem::take(&mut select_in(&mut result).projection);
             return Ok(());
         }
-        if !has_one_set(&select.projection) {
+        if !has_one_set(select) {
             return self.take_values(&mut select.projection);
         }
         change_expressions(&mut select.projection, |expr| match function_of(expr) {
@@ -334,8 +334,17 @@ fn has_late_call(tree: &dyn SyntaxTree) -> bool {
     found.is_break()
 }
 
-/// Returns true if one call in a select list returns a set, which gives the rows. In CASE, COALESCE or a subquery it is a single value.
-fn has_one_set(items: &dyn SyntaxTree) -> bool {
+/// Returns true if one call in a select list returns a set, which gives the rows. It is a single value in CASE, COALESCE or a subquery,
+/// and beside an item that may be an aggregate.
+fn has_one_set(select: &Select) -> bool {
+    let items = &select.projection;
+    let may_aggregate = |item: &SelectItem| {
+        let call = walk_expressions(item, |expr| match expr {
+            Expr::Function(_) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        });
+        call.is_break() && functions_in(item).is_empty()
+    };
     let sets_in = |tree: &dyn SyntaxTree| {
         functions_in(tree).into_iter().filter(|admin| admin.returns_set()).count()
     };
@@ -353,7 +362,7 @@ fn has_one_set(items: &dyn SyntaxTree) -> bool {
             false => ControlFlow::Continue(()),
         }
     });
-    enclosed.is_continue() && sets_in(items) == 1
+    enclosed.is_continue() && sets_in(items) == 1 && !items.iter().any(may_aggregate)
 }
 
 /// Returns true if a call has another one in its arguments.
