@@ -335,20 +335,26 @@ fn has_late_call(tree: &dyn SyntaxTree) -> bool {
 }
 
 /// Returns true if one call in a select list returns a set, which gives the rows. It is a single value in CASE, COALESCE or a subquery,
-/// and beside an item that may be an aggregate.
+/// and beside a call of another kind, which may be an aggregate.
 fn has_one_set(select: &Select) -> bool {
     let items = &select.projection;
-    let may_aggregate = |item: &SelectItem| {
-        let call = walk_expressions(item, |expr| match expr {
-            Expr::Function(_) => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
-        });
-        call.is_break() && functions_in(item).is_empty()
-    };
     let sets_in = |tree: &dyn SyntaxTree| {
         functions_in(tree).into_iter().filter(|admin| admin.returns_set()).count()
     };
+    let count_other_calls = |tree: &dyn SyntaxTree| {
+        let mut count = 0;
+        let _ = walk_expressions(tree, |expr| {
+            let is_other = matches!(expr, Expr::Function(_)) && function_of(expr).is_none();
+            count += usize::from(is_other && sets_in(expr) == 0);
+            ControlFlow::<()>::Continue(())
+        });
+        count
+    };
+    let mut calls_in_arguments = 0;
     let enclosed = walk_expressions(items, |expr| {
+        if function_of(expr).is_some() {
+            calls_in_arguments += count_other_calls(expr);
+        }
         let takes_values = match expr {
             Expr::Function(call) => {
                 matches!(call.args, FunctionArguments::Subquery(_))
@@ -362,7 +368,7 @@ fn has_one_set(select: &Select) -> bool {
             false => ControlFlow::Continue(()),
         }
     });
-    enclosed.is_continue() && sets_in(items) == 1 && !items.iter().any(may_aggregate)
+    enclosed.is_continue() && sets_in(items) == 1 && count_other_calls(items) == calls_in_arguments
 }
 
 /// Returns true if a call has another one in its arguments.
