@@ -9,6 +9,7 @@ mod extraction;
 mod lateral_call;
 mod query_split;
 mod row_calls;
+mod set_use;
 
 use std::{ops::ControlFlow, sync::Arc};
 

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use hypertide_runtime::Error;
 use hypertide_sql::parser::{
-    check_call_places, fold,
+    check_call_places, fold, parse_expression,
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    Expr, FunctionArg, FunctionArguments, Query, Select, SelectItem, SetExpr, Statement as Ast,
-    TableFactor, TableWithJoins, With,
+    Expr, Function, FunctionArg, FunctionArguments, Query, Select, SelectItem, SetExpr,
+    Statement as Ast, TableFactor, TableWithJoins, With,
 };
 
 use super::{
@@ -17,9 +17,11 @@ use super::{
     bound_call::{BoundCall, arguments_of, function_of, functions_in},
     lateral_call::{LateralCall, reads_columns},
     query_split::{
-        call_in_item, has_effects, is_limited, query_of, quoted_name, select_in, split_query,
+        call_in_item, has_effects, is_limited, keep_name, query_of, quoted_name, select_in,
+        split_query,
     },
     row_calls::RowCalls,
+    set_use::{SetUse, count_sets, find_set_uses, gives_elements},
     table_factor,
 };
 use crate::admin::{registry, set_config::SET_CONFIG};
@@ -129,18 +131,29 @@ impl CallExtraction {
             select.projection = std::mem::take(&mut select_in(&mut result).projection);
             return Ok(());
         }
-        if !has_one_set(select) {
-            return self.take_values(&mut select.projection);
+        self.take_items(select)
+    }
+
+    /// Takes the calls out of a select list without FROM.
+    fn take_items(&mut self, select: &mut Select) -> Result<(), Error> {
+        let mut uses = find_set_uses(&mut select.projection).into_iter();
+        for item in select.projection.iter_mut().filter(|item| count_sets(&**item) > 0) {
+            keep_name(item);
         }
-        change_expressions(&mut select.projection, |expr| match function_of(expr) {
-            Some(admin) if admin.returns_set() => {
-                let mut result = self.take_once(expr, admin.name.to_owned())?;
-                select.from = std::mem::take(&mut select_in(&mut result).from);
-                *expr = Expr::Identifier(quoted_name(admin.name));
-                Ok(())
-            }
-            Some(_) => self.take_values(expr),
-            None => Ok(()),
+        change_expressions(&mut select.projection, |expr| {
+            let Some(admin) = function_of(expr) else { return Ok(()) };
+            let mut result = self.take_once(expr, admin.name.to_owned())?;
+            *expr = match admin.returns_set().then(|| uses.next()).flatten() {
+                Some(SetUse::Rows) => {
+                    parse_expression(&format!("pg_catalog.unnest(ARRAY({result}))"))?
+                }
+                Some(SetUse::Aggregated) => {
+                    select.from = std::mem::take(&mut select_in(&mut result).from);
+                    Expr::Identifier(quoted_name(admin.name))
+                }
+                Some(SetUse::Value) | None => Expr::Subquery(Box::new(result)),
+            };
+            Ok(())
         })
     }
 
@@ -186,6 +199,11 @@ impl CallExtraction {
             Expr::Subquery(subquery)
             | Expr::Exists { subquery, .. }
             | Expr::InSubquery { subquery, .. } => self.take_query(subquery),
+            Expr::Function(Function { args: FunctionArguments::Subquery(subquery), .. })
+                if gives_elements(subquery) =>
+            {
+                self.take_query(subquery)
+            }
             _ => Ok(()),
         })?;
         self.in_expression = false;
@@ -279,7 +297,7 @@ impl CallExtraction {
     }
 }
 
-fn has_calls(tree: &dyn SyntaxTree) -> bool {
+pub(super) fn has_calls(tree: &dyn SyntaxTree) -> bool {
     let found = walk(tree, |step| {
         let admin = match step {
             WalkStep::Expr(expr) => function_of(expr),
@@ -332,43 +350,6 @@ fn has_late_call(tree: &dyn SyntaxTree) -> bool {
         ControlFlow::Continue(())
     });
     found.is_break()
-}
-
-/// Returns true if one call in a select list returns a set, which gives the rows. It is a single value in CASE, COALESCE or a subquery,
-/// and beside a call of another kind, which may be an aggregate.
-fn has_one_set(select: &Select) -> bool {
-    let items = &select.projection;
-    let sets_in = |tree: &dyn SyntaxTree| {
-        functions_in(tree).into_iter().filter(|admin| admin.returns_set()).count()
-    };
-    let count_other_calls = |tree: &dyn SyntaxTree| {
-        let mut count = 0;
-        let _ = walk_expressions(tree, |expr| {
-            let is_other = matches!(expr, Expr::Function(_)) && function_of(expr).is_none();
-            count += usize::from(is_other && sets_in(expr) == 0);
-            ControlFlow::<()>::Continue(())
-        });
-        count
-    };
-    let mut calls_in_arguments = 0;
-    let enclosed = walk_expressions(items, |expr| {
-        if function_of(expr).is_some() {
-            calls_in_arguments += count_other_calls(expr);
-        }
-        let takes_values = match expr {
-            Expr::Function(call) => {
-                matches!(call.args, FunctionArguments::Subquery(_))
-                    || call.name.to_string().eq_ignore_ascii_case("coalesce")
-            }
-            Expr::Case { .. } | Expr::Subquery(_) | Expr::Exists { .. } => true,
-            other => matches!(other, Expr::InSubquery { .. }),
-        };
-        match takes_values && sets_in(expr) > 0 {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
-    });
-    enclosed.is_continue() && sets_in(items) == 1 && count_other_calls(items) == calls_in_arguments
 }
 
 /// Returns true if a call has another one in its arguments.

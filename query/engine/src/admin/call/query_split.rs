@@ -238,7 +238,7 @@ fn reads_inner_query(expr: &Expr) -> bool {
 }
 
 /// Gives a select item its name as an alias, since it may be that of a part that moves. Returns the name.
-fn keep_name(item: &mut SelectItem) -> Option<String> {
+pub(super) fn keep_name(item: &mut SelectItem) -> Option<String> {
     let name = match &*item {
         SelectItem::ExprWithAlias { alias, .. } => return Some(fold(alias)),
         SelectItem::UnnamedExpr(expr) => name_of(expr)?,
