@@ -1,9 +1,14 @@
 //! Indexes over the columns of a part in memory: the rows by the hash of their value, and the least and greatest number.
 //!
 //! The first scan that tests a column builds its index, so writers pay nothing. A hash index takes five bytes a row from the
-//! memory budget, until the part is dropped.
+//! memory budget, until the part is dropped. A small part also has a filter of its values, by which a lookup passes over it without
+//! touching its batches.
 
-use std::{ops::RangeInclusive, sync::OnceLock};
+use std::{
+    cmp::Ordering,
+    ops::{Range, RangeInclusive},
+    sync::OnceLock,
+};
 
 use arrow::{
     array::{Array, AsArray as _, BinaryArray, RecordBatch, StringArray},
@@ -12,7 +17,8 @@ use arrow::{
         DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType, UInt16Type,
     },
 };
-use xxhash_rust::xxh3::xxh3_64;
+use hypertide_proto::predicate::Value;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Rows;
 use crate::store::memory::Charge;
@@ -20,9 +26,25 @@ use crate::store::memory::Charge;
 /// Average number of rows in a slot of a hash index.
 const SLOT_ROWS: usize = 4;
 
-/// The indexes of a part, by batch and column.
+/// Greatest number of rows in a [`ValueFilter`].
+const FILTERED_ROWS_MAX: usize = 64;
+
+/// The indexes of a part.
 #[derive(Debug, Default)]
-pub(crate) struct PartIndex(OnceLock<Vec<Vec<ColumnIndex>>>);
+pub(crate) struct PartIndex {
+    /// By batch and column.
+    columns: OnceLock<Vec<Vec<ColumnIndex>>>,
+    /// For the first columns that were searched, with their [`FilteredColumn`].
+    filters: [OnceLock<(FilteredColumn, ValueFilter)>; 2],
+}
+
+/// The hash of a column's name, and of the kind of its values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FilteredColumn(u64);
+
+/// A Bloom filter with two bits for the hash of each value.
+#[derive(Clone, Copy, Debug)]
+struct ValueFilter([u64; 4]);
 
 /// The indexes of one column in a batch.
 #[derive(Debug, Default)]
@@ -74,7 +96,58 @@ impl Rows {
     pub(crate) fn column_index(&self, batch: usize, column: usize) -> &ColumnIndex {
         let of_batch =
             |batch: &RecordBatch| batch.columns().iter().map(|_| ColumnIndex::default()).collect();
-        &self.index.0.get_or_init(|| self.batches.iter().map(of_batch).collect())[batch][column]
+        &self.index.columns.get_or_init(|| self.batches.iter().map(of_batch).collect())[batch]
+            [column]
+    }
+
+    /// Returns false if no row has a value with one of these hashes. `column` finds the column with this `name` in a batch.
+    pub(crate) fn may_have_values(
+        &self,
+        name: FilteredColumn,
+        hashes: &[u64],
+        column: impl Fn(&RecordBatch) -> Option<SearchedColumn<'_>>,
+    ) -> bool {
+        let build = || (name, self.filter_values(&column).unwrap_or(ValueFilter::FULL));
+        let mut filters = self.index.filters.iter().map(|slot| slot.get_or_init(build));
+        let filter = filters.find(|(own, _)| *own == name);
+        filter.is_none_or(|(_, filter)| hashes.iter().any(|hash| filter.may_have(*hash)))
+    }
+
+    /// Returns `None` if the rows are many or in a file, or if some lack the column.
+    fn filter_values(
+        &self,
+        column: impl Fn(&RecordBatch) -> Option<SearchedColumn<'_>>,
+    ) -> Option<ValueFilter> {
+        (self.spilled.is_none() && self.count() <= FILTERED_ROWS_MAX as u64).then_some(())?;
+        let mut filter = ValueFilter([0; 4]);
+        for batch in &self.batches {
+            let column = column(batch)?;
+            (0..column.rows).filter_map(|row| column.hash(row)).for_each(|hash| filter.add(hash));
+        }
+        Some(filter)
+    }
+}
+
+impl FilteredColumn {
+    pub(crate) fn of(column: &str, kind: ValueKind) -> Self {
+        Self(xxh3_64_with_seed(column.as_bytes(), kind as u64))
+    }
+}
+
+#[expect(clippy::indexing_slicing, reason = "the words have a bit for each value of a byte")]
+impl ValueFilter {
+    const FULL: Self = Self([u64::MAX; 4]);
+
+    fn bits_of(hash: u64) -> [(usize, u64); 2] {
+        [hash as u8, (hash >> u8::BITS) as u8].map(|bit| (usize::from(bit / 64), 1 << (bit % 64)))
+    }
+
+    fn add(&mut self, hash: u64) {
+        Self::bits_of(hash).into_iter().for_each(|(word, bit)| self.0[word] |= bit);
+    }
+
+    fn may_have(&self, hash: u64) -> bool {
+        Self::bits_of(hash).into_iter().all(|(word, bit)| self.0[word] & bit != 0)
     }
 }
 
@@ -196,6 +269,34 @@ impl<'a> SearchedColumn<'a> {
             SearchedValues::Bytes(values) => Some(values.value(row)),
             SearchedValues::Int16(_) | SearchedValues::Int32(_) | SearchedValues::Int64(_) => None,
         }
+    }
+
+    /// Returns true if no row is null, and no value is greater than the next.
+    pub(crate) fn ascends(&self) -> bool {
+        self.nulls.is_none_or(|nulls| nulls.null_count() == 0)
+            && (0..self.rows).map(|row| (self.number(row), self.bytes(row))).is_sorted()
+    }
+
+    /// Returns the rows of an [ascending](Self::ascends) column that have a value; `None` if that is of another kind.
+    pub(crate) fn find_ascending(&self, value: &Value) -> Option<Range<usize>> {
+        let wanted = match (self.kind(), value) {
+            (ValueKind::Number, Value::Int(number)) => (Some(i64::try_from(*number).ok()?), None),
+            (ValueKind::Text, Value::Text(text)) => (None, Some(text.as_bytes())),
+            (ValueKind::Bytes, Value::Bytes(bytes)) => (None, Some(bytes.as_slice())),
+            _ => return None,
+        };
+        let first_after = |is_before: fn(Ordering) -> bool| {
+            let mut rows = 0..self.rows;
+            while !rows.is_empty() {
+                let middle = rows.start.midpoint(rows.end);
+                match is_before((self.number(middle), self.bytes(middle)).cmp(&wanted)) {
+                    true => rows.start = middle + 1,
+                    false => rows.end = middle,
+                }
+            }
+            rows.start
+        };
+        Some(first_after(Ordering::is_lt)..first_after(Ordering::is_le))
     }
 
     fn hash(&self, row: usize) -> Option<u64> {

@@ -321,7 +321,7 @@ impl Blocks {
                 (Some(constant), _) => constant,
                 (None, Some(array)) => filter.apply(array)?,
                 (None, None) if place.is_looked_up => {
-                    filter.apply(&self.cached_column(place, position, stats)?)?
+                    filter.apply(&self.cached_column(place, position, stats)?.values)?
                 }
                 (None, None) => {
                     match self.decode_selected(place, (position, &wanted), left, stats)? {
@@ -518,6 +518,15 @@ impl Blocks {
             {
                 continue;
             }
+            if place.is_looked_up && place.indexed.is_none() {
+                let column = self.cached_column(place, position, stats)?;
+                let found = column.search(&term.test);
+                decoded.insert(position, column.values);
+                if let Some(rows) = found {
+                    left.and(&mask_of(left.rows, &rows));
+                    continue;
+                }
+            }
             if let std::collections::btree_map::Entry::Vacant(slot) = decoded.entry(position) {
                 let field = self.columns.field_with_name(&term.column).ok();
                 let wanted = match field {
@@ -566,7 +575,7 @@ impl Blocks {
         stats: &mut ScanStats,
     ) -> Result<ArrayRef, Error> {
         match place.is_looked_up {
-            true => self.cached_column(place, column.0, stats),
+            true => Ok(self.cached_column(place, column.0, stats)?.values),
             false => self.decode_stored(place, column, stats),
         }
     }

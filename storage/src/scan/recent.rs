@@ -69,9 +69,13 @@ impl Scan {
         let RecentCursor { search, batch, sliced_rows } = &mut self.cursor;
         let mut gathered: Option<(GatheredRows, Vec<usize>)> = None;
         let terms = [self.request.predicate.terms.as_slice(), more];
-        while let Some(batch) = current_batch(batch, &mut self.recent, &terms)? {
-            let search =
-                search.get_or_insert_with(|| RowSearch::new(&self.request.predicate.terms));
+        if batch.is_none() && self.recent.as_slice().is_empty() {
+            return Ok(None);
+        }
+        let search = &*search.get_or_insert_with(|| RowSearch::new(&self.request.predicate.terms));
+        let mut parts =
+            self.recent.by_ref().filter(|(_, part)| part.has_rows() && search.may_find_in(part));
+        while let Some(batch) = current_batch(batch, &mut parts, &terms)? {
             let found =
                 if *sliced_rows == 0 && !batch.is_spilled { search.find_rows(batch) } else { None };
             let is_first = gathered.is_none();
@@ -105,7 +109,7 @@ fn current_batch<'a>(
 ) -> Result<Option<&'a mut PartBatch>, Error> {
     batch.take_if(|batch| batch.number == batch.part.batches.len());
     while batch.is_none()
-        && let Some((commit, part)) = parts.find(|(_, part)| part.has_rows())
+        && let Some((commit, part)) = parts.next()
     {
         let is_spilled = part.spilled.is_some();
         let part = match &part.spilled {

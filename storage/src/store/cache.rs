@@ -37,6 +37,14 @@ pub(crate) type ExtentName = ([u8; 16], u64, usize);
 /// Unique name of a column's block: segment, block, position. The commit numbers follow the last column.
 pub(crate) type ColumnName = (SegmentKey, usize, usize);
 
+/// A decoded block of a column.
+#[derive(Clone, Debug)]
+pub(crate) struct CachedColumn {
+    pub(crate) values: ArrayRef,
+    /// True if a binary search finds its values, as those of a serial key.
+    pub(crate) ascends: bool,
+}
+
 /// The caches of a store.
 #[derive(Debug)]
 pub(crate) struct StoreCaches {
@@ -47,7 +55,7 @@ pub(crate) struct StoreCaches {
     /// The filter cache.
     pub(crate) empty_blocks: LruCache<FilterName, ()>,
     /// Decoded blocks, in their stored type.
-    pub(crate) columns: LruCache<ColumnName, ArrayRef>,
+    pub(crate) columns: LruCache<ColumnName, CachedColumn>,
     pub(crate) indexes: SegmentIndexes,
 }
 
@@ -129,12 +137,14 @@ struct CacheEntry<V> {
     bytes: usize,
     /// Time of the last use, by the clock of the cache.
     used: u64,
+    /// Its key in the order: an earlier use.
+    placed: u64,
 }
 
 #[derive(Debug)]
 struct CacheState<K, V> {
     entries: HashMap<K, CacheEntry<V>>,
-    /// Names in order of last use.
+    /// Names in order of use. A hit does not move its name, which costs more than the rest of it; an eviction does.
     order: BTreeMap<u64, K>,
     clock: u64,
     stats: CacheStats,
@@ -169,14 +179,12 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     pub(crate) fn get(&self, name: &K) -> Option<V> {
         let mut state = self.lock();
         state.clock += 1;
-        let CacheState { entries, order, clock, stats } = &mut *state;
+        let CacheState { entries, clock, stats, .. } = &mut *state;
         let Some(CacheEntry { value, used, .. }) = entries.get_mut(name) else {
             stats.misses += 1;
             return None;
         };
         stats.hits += 1;
-        let name = order.remove(used).expect("every entry has a place in the order");
-        order.insert(*clock, name);
         *used = *clock;
         Some(value.clone())
     }
@@ -190,8 +198,9 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
         let mut state = self.lock();
         state.clock += 1;
         let CacheState { entries, order, clock, stats } = &mut *state;
-        if let Some(old) = entries.insert(name.clone(), CacheEntry { value, bytes, used: *clock }) {
-            order.remove(&old.used);
+        let entry = CacheEntry { value, bytes, used: *clock, placed: *clock };
+        if let Some(old) = entries.insert(name.clone(), entry) {
+            order.remove(&old.placed);
             stats.bytes -= old.bytes;
         }
         order.insert(*clock, name);
@@ -199,7 +208,14 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
         while stats.bytes > self.limit
             && let Some((_, oldest)) = order.pop_first()
         {
-            stats.bytes -= entries.remove(&oldest).expect("the order lists only entries").bytes;
+            let entry = entries.get_mut(&oldest).expect("the order lists only entries");
+            if entry.placed < entry.used {
+                entry.placed = entry.used;
+                order.insert(entry.placed, oldest);
+            } else {
+                stats.bytes -= entry.bytes;
+                entries.remove(&oldest);
+            }
         }
     }
 

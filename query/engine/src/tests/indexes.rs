@@ -56,6 +56,32 @@ fn compare(cluster: &Cluster, [cached, planning, scanning]: &mut [Session; 3], q
     assert_eq!(must(cluster, planning, query), expected, "{query}");
 }
 
+#[test]
+fn binary_searches_in_ascending_columns_find_what_scans_find() {
+    let (cluster, mut sessions) = sessions_of(&[
+        "CREATE TABLE s (id int PRIMARY KEY, third bigint, name text, gap int, wave int)",
+        "INSERT INTO s SELECT 2 * n, n / 3, lpad(n::text, 5, '0'), nullif(n, 9), n # 1 FROM generate_series(0, 8999) n",
+        "CREATE INDEX ON s (third)",
+        "CREATE INDEX ON s (name)",
+        "CREATE INDEX ON s (gap)",
+        "CREATE INDEX ON s (wave)",
+    ]);
+    for (condition, count) in [
+        ("id IN (0, 1, 16382, 16384, 17998, 17999)", 4),
+        ("id IN (8, 8, 4, 5, 5000000000)", 2),
+        ("third IN (2730, 0)", 6),
+        ("third = 4 AND id IN (24, 30)", 1),
+        ("name IN ('08191', '0819', '08192')", 2),
+        ("gap IN (0, 9, 10)", 2),
+        ("wave IN (6, 7)", 2),
+    ] {
+        let query = format!("SELECT id FROM s WHERE {condition} ORDER BY id");
+        compare(&cluster, &mut sessions, &query);
+        let rows = must(&cluster, &mut sessions[0], &query);
+        assert!(rows.ends_with(&format!("SELECT {count}\n")), "{query}: {rows}");
+    }
+}
+
 /// Returns the number of rows that the scan of a query gives to the operators above.
 fn rows_scanned(cluster: &Cluster, session: &mut Session, query: &str) -> u64 {
     let plan = must(cluster, session, &format!("EXPLAIN (ANALYZE, VERBOSE) {query}"));

@@ -35,6 +35,8 @@ use crate::rules::{indexed_key, prepare_expression, scan_expression};
 const SORTED_ROWS_MAX: usize = 1 << 16;
 /// Number of replies that the rows of all branches may fill before they are united.
 const BRANCHES_FACTOR: usize = 4;
+/// Number of batches that a lookup collects before it copies their rows. Each may keep a whole block in memory.
+const UNJOINED_BATCHES_MAX: usize = 16;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -175,21 +177,34 @@ impl DecodedLookup {
         mut batches: SendableRecordBatchStream,
         wanted: &WantedRows,
     ) -> Result<Option<RecordBatch>> {
-        let mut found = RecordBatch::new_empty(batches.schema());
+        let schema = batches.schema();
+        let join = |mut parts: Vec<RecordBatch>| match parts.len() {
+            1 => Ok(parts.remove(0)),
+            _ => concat_batches(&schema, &parts),
+        };
+        let (mut found, mut count, mut bytes) = (Vec::new(), 0, 0);
         let (mut passed, mut is_complete) = (0, false);
         while !is_complete && let Some(rows) = batches.try_next().await? {
             let rows = self.filter_by_computed_keys(rows, wanted)?;
+            if rows.num_rows() == 0 {
+                continue;
+            }
             passed += rows.num_rows();
-            found = match found.num_rows() {
-                0 => rows,
-                _ => concat_batches(found.schema_ref(), [&found, &rows])?,
-            };
-            (found, is_complete) = self.limit(found, wanted)?;
-            if passed > SORTED_ROWS_MAX || !fits_reply(found.num_rows(), bytes_of(&found)) {
+            (count, bytes) = (count + rows.num_rows(), bytes + bytes_of(&rows));
+            found.push(rows);
+            if found.len() == UNJOINED_BATCHES_MAX
+                || wanted.first.is_some_and(|first| count >= first)
+            {
+                let kept;
+                (kept, is_complete) = self.limit(join(found)?, wanted)?;
+                (count, bytes) = (kept.num_rows(), bytes_of(&kept));
+                found = vec![kept];
+            }
+            if passed > SORTED_ROWS_MAX || !fits_reply(count, bytes) {
                 return Ok(None);
             }
         }
-        Ok(Some(found))
+        Ok(Some(join(found)?))
     }
 
     /// Drops the rows beyond the first ones. Also returns true if no further row is of use.

@@ -1,15 +1,21 @@
 //! Reads the blocks of a lookup through the cache of columns.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use arrow::{
     array::{Array as _, ArrayRef, AsArray as _, UInt64Array},
     buffer::ScalarBuffer,
     datatypes::UInt64Type,
 };
+use hypertide_proto::predicate::Test;
 
 use super::{Blocks, Place};
-use crate::{Error, scan::ScanStats};
+use crate::{
+    Error, chunk::part_index::SearchedColumn, scan::ScanStats, store::cache::CachedColumn,
+};
+
+/// Length of a list up to which searching for each value is faster than testing each row.
+const SEARCHED_VALUES_MAX: usize = 64;
 
 impl Blocks {
     /// Returns a column of a block in its stored type.
@@ -18,7 +24,7 @@ impl Blocks {
         place: &Place,
         position: usize,
         stats: &mut ScanStats,
-    ) -> Result<ArrayRef, Error> {
+    ) -> Result<CachedColumn, Error> {
         self.cached(place, position, |blocks| {
             let stored = place.segment.schema().field(position).data_type().clone();
             blocks.decode_stored(place, (position, stored), stats)
@@ -34,7 +40,7 @@ impl Blocks {
         let csns = self.cached(place, place.segment.schema().fields().len(), |blocks| {
             Ok(Arc::new(UInt64Array::from(blocks.decode_csns(place, stats)?)))
         })?;
-        Ok(csns.as_primitive::<UInt64Type>().values().clone())
+        Ok(csns.values.as_primitive::<UInt64Type>().values().clone())
     }
 
     fn cached(
@@ -42,13 +48,30 @@ impl Blocks {
         place: &Place,
         position: usize,
         decode: impl FnOnce(&mut Self) -> Result<ArrayRef, Error>,
-    ) -> Result<ArrayRef, Error> {
+    ) -> Result<CachedColumn, Error> {
         let name = (place.segment.key(), place.block, position);
-        if let Some(array) = self.file().caches().columns.get(&name) {
-            return Ok(array);
+        if let Some(column) = self.file().caches().columns.get(&name) {
+            return Ok(column);
         }
-        let array = decode(self)?;
-        self.file().caches().columns.put(name, Arc::clone(&array), array.get_array_memory_size());
-        Ok(array)
+        let values = decode(self)?;
+        let ascends = SearchedColumn::of(&values).is_some_and(|own| own.ascends());
+        let bytes = values.get_array_memory_size();
+        let column = CachedColumn { values, ascends };
+        self.file().caches().columns.put(name, column.clone(), bytes);
+        Ok(column)
+    }
+}
+
+impl CachedColumn {
+    /// Returns the sorted rows that pass a test; `None` unless a few binary searches find them.
+    pub(super) fn search(&self, test: &Test) -> Option<Vec<Range<usize>>> {
+        let Test::In(listed) = test else { return None };
+        let column = SearchedColumn::of(&self.values)
+            .filter(|_| self.ascends && listed.len() <= SEARCHED_VALUES_MAX)?;
+        let found = listed.iter().map(|value| column.find_ascending(value));
+        let mut found: Vec<_> = found.collect::<Option<_>>()?;
+        found.sort_unstable_by_key(|rows| (rows.start, rows.end));
+        found.dedup();
+        Some(found)
     }
 }

@@ -121,7 +121,7 @@ impl Blocks {
                 Some((position, _)) => match decoded.get(&position) {
                     Some(texts) => StoredTexts { texts: Arc::clone(texts), run_rows: None },
                     None if place.is_looked_up => {
-                        let texts = self.cached_column(place, position, stats)?;
+                        let texts = self.cached_column(place, position, stats)?.values;
                         StoredTexts { texts, run_rows: None }
                     }
                     None => {

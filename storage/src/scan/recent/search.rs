@@ -2,12 +2,16 @@
 
 use std::ops::RangeInclusive;
 
+use arrow::array::RecordBatch;
 use hypertide_proto::predicate::{Term, Test, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::PartBatch;
 use crate::{
-    chunk::part_index::{SearchedColumn, ValueKind, hash_number},
+    chunk::{
+        Rows,
+        part_index::{FilteredColumn, SearchedColumn, ValueKind, hash_number},
+    },
     exact,
 };
 
@@ -17,6 +21,8 @@ const UNINDEXED_ROWS_MAX: usize = 8;
 const FEW_ROWS: usize = 256;
 /// Beyond that, an index must exclude all but the rows of a batch divided by this number. Otherwise testing whole columns is faster.
 const FOUND_SHARE: usize = 12;
+/// Length of a list up to which the filter of a part is likely to lack all its values.
+const FILTERED_VALUES_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct RowSearch {
@@ -24,6 +30,8 @@ pub(super) struct RowSearch {
     terms: Vec<SearchTerm>,
     /// The columns that must be NULL, which excludes batches without one.
     null_columns: Vec<String>,
+    /// The position in `terms` of the shortest list, unless it is too long for the filters of parts.
+    filtered: Option<(usize, FilteredColumn)>,
 }
 
 #[derive(Debug)]
@@ -52,12 +60,23 @@ impl RowSearch {
         let terms = terms.iter().enumerate().filter_map(|(at, term)| SearchTerm::new(at, term));
         let mut terms: Vec<SearchTerm> = terms.collect();
         terms.sort_by_key(|term| term.hashes.len());
-        Self { terms, null_columns }
+        let mut lists = terms.iter().enumerate();
+        let filtered =
+            lists.find(|(_, term)| (1..=FILTERED_VALUES_MAX).contains(&term.hashes.len()));
+        let filtered = filtered.map(|(at, term)| (at, FilteredColumn::of(&term.column, term.kind)));
+        Self { terms, null_columns, filtered }
+    }
+
+    /// Returns false if no row of a part passes.
+    pub(super) fn may_find_in(&self, part: &Rows) -> bool {
+        let Some((at, name)) = self.filtered else { return true };
+        let term = self.terms.get(at).expect("it is the position of a term");
+        part.may_have_values(name, &term.hashes, |rows| Some(term.column_in(rows)?.1))
     }
 
     /// Returns the positions in the predicate of the terms that [`RowSearch::find_rows`] decides for a batch.
     pub(super) fn decided_terms(&self, batch: &PartBatch) -> Vec<usize> {
-        let decided = self.terms.iter().filter(|term| term.column_in(batch).is_some());
+        let decided = self.terms.iter().filter(|term| term.column_in(batch.rows()).is_some());
         decided.map(|term| term.position).collect()
     }
 
@@ -72,7 +91,7 @@ impl RowSearch {
         let mut undecided = Vec::with_capacity(self.terms.len());
         let mut found = None;
         for term in &self.terms {
-            let Some((position, column)) = term.column_in(batch) else { continue };
+            let Some((position, column)) = term.column_in(batch.rows()) else { continue };
             if count > UNINDEXED_ROWS_MAX {
                 let index = batch.part.column_index(batch.number, position);
                 match term.wanted.outcome_for_all(|| index.bounds(column).clone()) {
@@ -131,9 +150,9 @@ impl SearchTerm {
     }
 
     /// Returns the term's column with its position; `None` if the batch lacks it, or has another type.
-    fn column_in<'a>(&self, batch: &'a PartBatch) -> Option<(usize, SearchedColumn<'a>)> {
-        let (position, _) = batch.rows().schema_ref().column_with_name(&self.column)?;
-        let column = SearchedColumn::of(batch.rows().column(position).as_ref())?;
+    fn column_in<'a>(&self, rows: &'a RecordBatch) -> Option<(usize, SearchedColumn<'a>)> {
+        let (position, _) = rows.schema_ref().column_with_name(&self.column)?;
+        let column = SearchedColumn::of(rows.column(position).as_ref())?;
         (column.kind() == self.kind).then_some((position, column))
     }
 }

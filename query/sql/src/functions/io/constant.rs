@@ -23,8 +23,15 @@ pub fn read_constant(
     style: TextStyle,
     now: i64,
 ) -> Result<ScalarValue, Error> {
-    if matches!(pg_type, PgType::TEXT | PgType::VARCHAR) && !text.contains('\0') {
-        return Ok(text.into());
+    // The usual keys need no arrays.
+    let plain = match pg_type {
+        PgType::TEXT | PgType::VARCHAR => (!text.contains('\0')).then(|| text.into()),
+        PgType::INT4 => text.parse::<i32>().ok().map(ScalarValue::from),
+        PgType::INT8 => text.parse::<i64>().ok().map(ScalarValue::from),
+        _ => None,
+    };
+    if let Some(value) = plain {
+        return Ok(value);
     }
     let value = read_constants(pg_type, StringArray::from(vec![text]), style, now)?;
     Ok(ScalarValue::try_from_array(&value, 0)?)
