@@ -331,6 +331,9 @@ async fn run_planned(
     }
     writer.statement.may_postpone =
         identified.is_none() && writes_once(session, &frame, &compiled.bound);
+    if writes_in_parts(&compiled.bound) {
+        writer.set_in_block(true);
+    }
     let mut triggers = StatementTriggers::default();
     let mut statement = RunningStatement {
         triggers: &mut triggers,
@@ -442,6 +445,11 @@ fn writes_once(session: &Session, frame: &Frame, bound: &BoundStatement) -> bool
         && matches!(&bound.body, Part::Change(change) if !matches!(change.action, Action::Insert(_)))
         && frame.catalog_use() <= CatalogUse::Definitions
         && frame.ctx.statement().recorder.is_none()
+}
+
+/// Returns true if several parts change or lock rows. They then write as the statements of a block do.
+fn writes_in_parts(bound: &BoundStatement) -> bool {
+    bound.parts().filter(|part| !matches!(part, Part::Query(_))).nth(1).is_some()
 }
 
 fn is_whole_transaction(session: &Session) -> bool {

@@ -71,6 +71,26 @@ fn the_lookup_takes_exactly_the_rows_of_its_statement() {
 }
 
 #[test]
+fn a_statement_that_locks_and_changes_outside_a_block_commits_all_or_holds_nothing() {
+    let cluster = Cluster::start(3);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    let take = |returned| {
+        format!(
+            "UPDATE t SET n = 1 WHERE id = (SELECT id FROM t WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING {returned}"
+        )
+    };
+    for id in 0..4 {
+        assert!(cluster.run(&mut session, &take("1 / (n - 1)")).contains("22012"));
+        assert_eq!(list_held(&cluster), "NULL");
+        assert_eq!(must(&cluster, &mut session, &take("id")), format!("id\n{id}\nUPDATE 1\n"));
+        assert_eq!(list_held(&cluster), "NULL");
+    }
+    let sum = must(&cluster, &mut cluster.session(), "SELECT sum(n) FROM t");
+    assert_eq!(sum, "sum\n4\nSELECT 1\n");
+}
+
+#[test]
 fn replica_and_coordinator_make_the_same_part_for_any_primary_key() {
     let cluster = Cluster::start(2);
     let [mut session, mut other] = [0; 2].map(|_| cluster.session());

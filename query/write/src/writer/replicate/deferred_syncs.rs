@@ -35,12 +35,12 @@ pub(in crate::writer) struct DeferredSyncs {
 }
 
 impl Writer {
-    /// Sets whether further statements may follow before the commit.
+    /// Sets whether further statements, or parts of one, may follow before the commit.
     pub fn set_in_block(&mut self, is_in_block: bool) {
         self.syncs.is_deferring = is_in_block;
     }
 
-    /// Returns true if further statements may follow before the commit.
+    /// Returns true if further statements, or parts of one, may follow before the commit.
     pub const fn is_in_block(&self) -> bool {
         self.syncs.is_deferring
     }
