@@ -1,14 +1,21 @@
-//! Queues of the transactions that wait for the next group commit. Nobody waits for a group to fill: the next one consists of
-//! those that arrived during the last one.
+//! Queues of the transactions that wait for the next group commit. A group consists of those that arrived during the last one, and
+//! may [wait](regrouping) for the clients that this one has answered.
+
+mod regrouping;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt::Debug,
+    slice,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::oneshot, time::Instant};
+
+use self::regrouping::Regrouping;
 
 /// Maximum number of transactions in a group.
 const GROUP_MEMBERS_MAX: usize = 256;
@@ -23,6 +30,9 @@ pub trait GroupedCommit: Debug + Send + Sized + 'static {
     type Key: Clone + Debug + Ord + Send;
     /// Maximum number of turns of a queue. Beyond it, groups grow with the load.
     const TURNS_MAX: usize;
+
+    /// Returns true if its rows cost little beside the rounds of a commit. Only for such members does a group wait.
+    fn is_small(&self) -> bool;
 
     /// Commits a group and answers its members.
     fn commit_group(
@@ -44,6 +54,7 @@ pub struct GroupQueues<M: GroupedCommit> {
 struct GroupQueue<M> {
     waiting: VecDeque<M>,
     turns: usize,
+    regrouping: Regrouping,
 }
 
 /// A commit under way, for which a queue waits. Dropping the last one starts the next group.
@@ -51,6 +62,9 @@ struct GroupQueue<M> {
 pub struct GroupTurn<M: GroupedCommit> {
     queues: Arc<GroupQueues<M>>,
     key: M::Key,
+    began: Instant,
+    /// Number of its members if all are small, else 0.
+    small_members: usize,
 }
 
 impl<M: GroupedCommit> GroupQueues<M> {
@@ -73,22 +87,26 @@ impl<M: GroupedCommit> GroupQueues<M> {
     pub fn join(self: &Arc<Self>, key: M::Key, member: M) -> Option<(GroupTurn<M>, M)> {
         let mut queues = self.lock();
         let Some(queue) = queues.get_mut(&key) else {
-            return Some((self.add_turn(&mut queues, key), member));
+            let mut turn = self.add_turn(&mut queues, key);
+            turn.begin(slice::from_ref(&member));
+            return Some((turn, member));
         };
         queue.waiting.push_back(member);
-        self.start_due_group(queues, &key);
+        if !queue.regrouping.note_arrival(queue.waiting.len()) {
+            self.start_due_group(queues, &key);
+        }
         None
     }
 
     fn add_turn(self: &Arc<Self>, queues: &mut Queues<M>, key: M::Key) -> GroupTurn<M> {
-        let idle = GroupQueue { waiting: VecDeque::new(), turns: 0 };
+        let idle = GroupQueue { waiting: VecDeque::new(), turns: 0, regrouping: Regrouping::new() };
         queues.entry(key.clone()).or_insert(idle).turns += 1;
-        GroupTurn { queues: Arc::clone(self), key }
+        GroupTurn { queues: Arc::clone(self), key, began: Instant::now(), small_members: 0 }
     }
 
     /// Starts a group if one is due, and removes the queue if it is idle.
     fn start_due_group(self: &Arc<Self>, mut queues: MutexGuard<'_, Queues<M>>, key: &M::Key) {
-        let GroupQueue { waiting, turns } = queues.get_mut(key).expect("the caller has it");
+        let GroupQueue { waiting, turns, .. } = queues.get_mut(key).expect("the caller has it");
         if *turns >= M::TURNS_MAX || (*turns > 0 && waiting.len() < EARLY_MEMBERS_MIN) {
             return;
         }
@@ -96,8 +114,9 @@ impl<M: GroupedCommit> GroupQueues<M> {
             queues.remove(key);
             return;
         }
-        let members = waiting.drain(..waiting.len().min(GROUP_MEMBERS_MAX)).collect();
-        let turn = self.add_turn(&mut queues, key.clone());
+        let members = take_group(waiting);
+        let mut turn = self.add_turn(&mut queues, key.clone());
+        turn.begin(&members);
         // A runtime that is stopping drops the new turn at once.
         drop(queues);
         // A task of its own, since the group must go on if a member is cancelled.
@@ -109,7 +128,32 @@ impl<M: GroupedCommit> GroupQueues<M> {
     }
 }
 
+fn take_group<M>(waiting: &mut VecDeque<M>) -> Vec<M> {
+    waiting.drain(..waiting.len().min(GROUP_MEMBERS_MAX)).collect()
+}
+
 impl<M: GroupedCommit> GroupTurn<M> {
+    fn begin(&mut self, members: &[M]) {
+        self.began = Instant::now();
+        self.small_members = if members.iter().all(M::is_small) { members.len() } else { 0 };
+    }
+
+    /// Commits those that wait once the group is complete, or at the latest after `patience`.
+    async fn regroup(mut self, completed: oneshot::Receiver<()>, patience: Duration) {
+        let is_complete = tokio::time::timeout(patience, completed).await.is_ok();
+        let members = {
+            let mut queues = self.queues.lock();
+            let queue = queues.get_mut(&self.key).expect("the queue lasts as long as the turn");
+            // Timers are coarser than a quick commit.
+            queue.regrouping.end(is_complete && self.began.elapsed() <= patience);
+            take_group(&mut queue.waiting)
+        };
+        if !members.is_empty() {
+            self.begin(&members);
+            M::commit_group(self, members).await;
+        }
+    }
+
     /// Runs a commit, and passes the turn on at its end or after [`TURN_TIMEOUT`].
     pub(crate) async fn hold_during<F: Future + Unpin>(self, mut commit: F) -> F::Output {
         let early = tokio::time::timeout(TURN_TIMEOUT, &mut commit).await;
@@ -124,8 +168,19 @@ impl<M: GroupedCommit> GroupTurn<M> {
 impl<M: GroupedCommit> Drop for GroupTurn<M> {
     fn drop(&mut self) {
         let mut queues = self.queues.lock();
-        queues.get_mut(&self.key).expect("the queue lasts as long as the turn").turns -= 1;
-        self.queues.start_due_group(queues, &self.key);
+        let GroupQueue { waiting, turns, regrouping } =
+            queues.get_mut(&self.key).expect("the queue lasts as long as the turn");
+        *turns -= 1;
+        let may_wait = *turns == 0 && waiting.iter().all(M::is_small);
+        match may_wait.then(|| regrouping.begin(self.small_members, waiting.len())).flatten() {
+            Some(completed) => {
+                let turn = self.queues.add_turn(&mut queues, self.key.clone());
+                drop(queues);
+                let patience = regrouping::patience_after(self.began.elapsed());
+                self.queues.runtime.spawn(turn.regroup(completed, patience));
+            }
+            None => self.queues.start_due_group(queues, &self.key),
+        }
     }
 }
 

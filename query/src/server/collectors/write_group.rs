@@ -134,6 +134,10 @@ impl GroupedCommit for QueuedWrite {
     type Key = (DatabaseId, String, String);
     const TURNS_MAX: usize = 4;
 
+    fn is_small(&self) -> bool {
+        false
+    }
+
     fn commit_group(
         turn: GroupTurn<Self>,
         members: Vec<Self>,

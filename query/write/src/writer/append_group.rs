@@ -10,7 +10,7 @@
 //! - A transaction takes part if all its rows are still [buffered](super::append_buffer) and it changes no definition. Its
 //!   commit then depends only on the keys that it references, which the record names for all members.
 //! - So does a statement with a [postponed](super::postponed) write. Its table has unique keys, and so no appends.
-//! - Nobody waits for a group to fill: a transaction that finds no commit under way commits at once, by itself.
+//! - A transaction that finds no group under way commits at once, by itself.
 //! - A member may have built its rows without a read barrier. The group takes one beside its prepare, and commits only if the
 //!   definitions are still the same.
 //! - If a member is cancelled before the record is proposed, the group aborts and starts again without it.
@@ -48,6 +48,8 @@ use crate::{
 
 /// Greatest memory of the rows of a member.
 const MEMBER_BYTES_MAX: usize = 256 << 10;
+/// Greatest number of appended rows of a [small](GroupedCommit::is_small) member.
+const SMALL_ROWS_MAX: u64 = 16;
 /// Time for the data nodes to store the rows of a group. After it, members whose own chunks are available go on alone.
 const PREPARE_PATIENCE: Duration = Duration::from_secs(1);
 /// SQLSTATE of a commit whose outcome is unknown.
@@ -66,6 +68,7 @@ type TableVersions = BTreeMap<TableId, u32>;
 pub struct GroupMember {
     context: Arc<WriteContext>,
     buffer: AppendBuffer,
+    buffered_rows: u64,
     postponed: Option<Arc<PostponedWrite>>,
     /// The chunks of the rows, without parts.
     shares: BTreeMap<ChunkId, Share>,
@@ -137,12 +140,14 @@ impl Writer {
         deadline: Instant,
     ) -> (GroupMember, oneshot::Receiver<GroupOutcome>) {
         let (reply, outcome) = oneshot::channel();
+        let buffered_rows = self.buffered_rows();
         let member = GroupMember {
             context: Arc::clone(&self.context),
             buffer: self.buffer.clone(),
+            buffered_rows,
             postponed: None,
             shares: self.shares.clone(),
-            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: self.buffered_rows() }),
+            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: buffered_rows }),
             unconfirmed: self.unconfirmed.clone(),
             checked_keys: self.references.checked.clone(),
             guard: CommitGuard::current(),
@@ -232,6 +237,10 @@ async fn await_outcome(
 impl GroupedCommit for GroupMember {
     type Key = TableVersions;
     const TURNS_MAX: usize = 3;
+
+    fn is_small(&self) -> bool {
+        self.buffered_rows <= SMALL_ROWS_MAX
+    }
 
     async fn commit_group(turn: GroupTurn<Self>, mut members: Vec<Self>) {
         let mut accepted: Vec<Arc<PostponedWrite>> = Vec::new();

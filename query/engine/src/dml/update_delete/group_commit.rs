@@ -93,6 +93,10 @@ impl GroupedCommit for PointChange {
     /// Two groups of a table would conflict over its busy rows, and wait for the same replicas.
     const TURNS_MAX: usize = 1;
 
+    fn is_small(&self) -> bool {
+        true
+    }
+
     async fn commit_group(_turn: GroupTurn<Self>, mut group: Vec<Self>) {
         let mut attempts = 0;
         let outcome = loop {
