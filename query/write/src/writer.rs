@@ -37,6 +37,7 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
+pub use postponed::KeySearch;
 use postponed::PostponedWrite;
 use reserve::RowConflict;
 pub use reserve::{FindingReplica, LostAttempts, RowQuery, WriteAttempts};

@@ -7,12 +7,14 @@
 //! therefore still free at the commit. NULL values differ from each other, unless the key has NULLS NOT DISTINCT.
 //!
 //! An optimistic insert does all three steps in one round (`unique_keys/optimistic_insert.rs`), and so does an optimistic upsert.
+//! Outside a block, a group commit does that for its members (`unique_keys/group_search.rs`).
 //!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
 //! If an earlier one was closed only after the snapshot, rows may be missing: the statement then runs again. Open
 //! transactions can still add keys to a generation that is sealing, so new keys are reserved there as well.
 
 mod bulk_upsert;
+mod group_search;
 mod key_holders;
 mod key_search;
 mod optimistic_insert;
@@ -186,6 +188,9 @@ impl Keyed<'_> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
         let keys = &TableKeys::new(self.frame, self.table).await?;
+        if self.try_postponed_search(keys, writer, &rows, deadline).await? {
+            return Ok(rows);
+        }
         if self.try_one_round(keys, writer, &rows, deadline).await? {
             writer.note_inserted(self.table, &rows).await?;
             if let Some(firing) = firing {
@@ -248,7 +253,7 @@ impl Keyed<'_> {
         let frame = newest.as_deref().unwrap_or(self.frame);
         tombstones.extend(free_places(frame, self.table, writer, (new_keys, deadline)).await?);
         let all = std::slice::from_ref(&written);
-        writer.replace_last(self.table, tombstones, all, deadline).await?;
+        writer.replace_last(self.table, tombstones, all, None, deadline).await?;
         Ok(written)
     }
 

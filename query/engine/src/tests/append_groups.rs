@@ -144,6 +144,33 @@ fn writes_of_different_keys_share_a_record_and_competitors_follow_them() {
 }
 
 #[test]
+fn a_group_finds_a_taken_key_and_only_its_own_insert_fails() {
+    let cluster = cluster_with_keys();
+    let schema = "CREATE UNIQUE INDEX ON h (lower(note)); CREATE SEQUENCE s START 10; ALTER TABLE h ALTER n SET DEFAULT nextval('s')";
+    run(&cluster, &mut cluster.session(), schema);
+    let scripts = ["'d'", "'B'", "'e'"].map(|note| format!("INSERT INTO h (note) VALUES ({note})"));
+    let group = WaitingGroup::of(&cluster, &scripts.each_ref().map(String::as_str));
+    assert_eq!(group.members.len(), scripts.len());
+    assert_eq!(group.commit(&cluster).0, ["INSERT 0 1", "23505", "INSERT 0 1"]);
+    run(&cluster, &mut cluster.session(), "INSERT INTO h (note) VALUES ('f')");
+    assert_eq!(numbers(&cluster), "1 2 3 10 12 13");
+}
+
+#[test]
+fn a_group_searches_at_the_latest_snapshot_of_its_members() {
+    let cluster = cluster_with_keys();
+    let mut early = WaitingGroup::of(&cluster, &["INSERT INTO h VALUES (4)"]);
+    run(&cluster, &mut cluster.session(), "BEGIN; INSERT INTO h VALUES (5); COMMIT");
+    let late = WaitingGroup::of(&cluster, &["INSERT INTO h VALUES (5)"]);
+    early.members.extend(late.members);
+    early.sessions.extend(late.sessions);
+    drop(late.turn);
+    assert_eq!(early.members.len(), 2);
+    assert_eq!(early.commit(&cluster).0, ["INSERT 0 1", "23505"]);
+    assert_eq!(numbers(&cluster), "1 2 3 4 5");
+}
+
+#[test]
 fn a_conflict_or_a_cancellation_concerns_only_its_own_write_by_key() {
     let cluster = cluster_with_keys();
     let scripts = [4, 5, 6].map(|n| format!("INSERT INTO h VALUES ({n})"));

@@ -151,7 +151,7 @@ impl Writer {
     }
 
     /// Aborts the transaction and begins an empty one. It keeps the chunks that were found, to which tombstones may belong.
-    async fn start_over(&mut self) {
+    pub(super) async fn start_over(&mut self) {
         self.void_parts(WriteMark::START);
         self.refusals.clear();
         self.conflict = None;

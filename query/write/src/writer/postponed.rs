@@ -5,16 +5,20 @@
 //! - Data nodes do not compare the tombstones of one transaction with each other. So a member whose places overlap those of an
 //!   earlier one stays out, and goes on after the group has ended.
 //! - The group asks all replicas once and waits for nobody. After a refusal it aborts, and each member writes by itself.
+//! - An INSERT may leave the search for its keys to the group, too. That searches once, beside its round, at the latest snapshot of
+//!   these members: a reservation covers only the commits after its own.
 
 use std::{
     collections::{BTreeMap, HashMap},
+    fmt::Debug,
     sync::Arc,
     time::Instant,
 };
 
 use arrow::{array::RecordBatch, compute::concat_batches};
+use futures::future::{BoxFuture, join};
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::ids::{ChunkId, Csn};
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, batch::bytes_of};
 
@@ -23,6 +27,18 @@ use crate::{deliver::contended, refusal_backoff::WriteAssumption, row_places::ha
 
 /// Greatest number of places of a member. All pairs of members are compared.
 const MEMBER_PLACES_MAX: usize = 64;
+
+/// The search for the keys of new rows, at the snapshot of their places.
+pub trait KeySearch: Debug + Send + Sync {
+    /// Returns the commit up to which it sees rows.
+    fn snapshot(&self) -> Csn;
+
+    /// Returns true if certainly no committed row has a key of these rows, which may be those of other statements.
+    fn are_absent(self: Arc<Self>, rows: RecordBatch) -> BoxFuture<'static, bool>;
+
+    /// Fails as the statement does if a key of its rows is taken.
+    fn refuse_taken<'a>(&'a self, writer: &'a mut Writer) -> BoxFuture<'a, Result<(), Error>>;
+}
 
 /// The arguments of a [`Writer::replace`] in one chunk, which has not begun.
 #[derive(Debug)]
@@ -34,9 +50,19 @@ pub(super) struct PostponedWrite {
     rows: Vec<RecordBatch>,
     /// The chunk for the rows, which must be the one in which their keys are reserved.
     found: HashMap<Place, ChunkId>,
+    /// `None` if the statement has searched for the keys.
+    search: Option<Arc<dyn KeySearch>>,
 }
 
 impl Writer {
+    /// Counts an INSERT, and returns true if it may leave the search for its keys to [`Writer::replace_last`].
+    pub fn may_postpone_search(&self, table: &Table, rows: &RecordBatch) -> bool {
+        self.statement.may_postpone
+            && has_groups(table)
+            && (1..=MEMBER_PLACES_MAX).contains(&rows.num_rows())
+            && self.context.backoff.admit_write(table.id, WriteAssumption::NewKeys)
+    }
+
     /// Like [`Writer::replace`], for the last write of a statement. If that [may postpone](super::StatementState::may_postpone) it, the
     /// statement must call [`Writer::end_postponed`].
     pub async fn replace_last(
@@ -44,6 +70,7 @@ impl Writer {
         table: &Arc<Table>,
         tombstones: Vec<(Chunk, Tombstone)>,
         rows: &[RecordBatch],
+        search: Option<Arc<dyn KeySearch>>,
         deadline: Instant,
     ) -> Result<(), Error> {
         assert!(self.statement.postponed.is_none(), "a write has followed the last one");
@@ -59,10 +86,19 @@ impl Writer {
                 tombstones.iter().map(|(chunk, _)| &chunk.id).chain(self.shares.keys());
             if chunks.all(|other| *other == chunk) {
                 let (table, found) = (Arc::clone(table), self.found.clone());
-                self.statement.postponed =
-                    Some(Arc::new(PostponedWrite { table, chunk, tombstones, rows, found }));
+                self.statement.postponed = Some(Arc::new(PostponedWrite {
+                    table,
+                    chunk,
+                    tombstones,
+                    rows,
+                    found,
+                    search,
+                }));
                 return Ok(());
             }
+        }
+        if let Some(search) = search {
+            search.refuse_taken(self).await?;
         }
         self.replace(table, tombstones, rows, deadline).await
     }
@@ -75,9 +111,7 @@ impl Writer {
     ) -> bool {
         let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
         let keys = &self.statement.keys;
-        table.hypertable().is_none()
-            && table.triggers.is_empty()
-            && !has_keyless_rows(table)
+        has_groups(table)
             // Foreign keys lock their parents only after the rows are reserved.
             && keys.added.is_empty()
             && keys.removed.is_empty()
@@ -103,6 +137,9 @@ impl Writer {
                 GroupOutcome::Alone => {}
             }
         }
+        if let Some(search) = &write.search {
+            search.refuse_taken(self).await?;
+        }
         Box::pin(self.replace(&write.table, write.tombstones.clone(), &write.rows, deadline)).await
     }
 
@@ -124,7 +161,17 @@ impl Writer {
         let rows =
             concat_batches(&table.columns.to_arrow(), writes.iter().flat_map(|write| &write.rows))?;
         self.waits = false;
-        if self.try_one_round(table, &tombstones, &[rows], BTreeMap::new(), deadline).await? {
+        let (rows, are_absent) = ([rows], search_keys(table, writes));
+        let stored = self.try_one_round(table, &tombstones, &rows, BTreeMap::new(), deadline);
+        let (is_stored, are_absent) = join(stored, are_absent).await;
+        if !are_absent? {
+            self.context.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
+            if is_stored? {
+                self.start_over().await;
+            }
+            return Err(contended("A key of a group may be taken."));
+        }
+        if is_stored? {
             return Ok(());
         }
         // Of several members, most have no competitor.
@@ -133,6 +180,19 @@ impl Writer {
         }
         Err(contended("A replica has refused the rows of a group."))
     }
+}
+
+fn has_groups(table: &Table) -> bool {
+    table.hypertable().is_none() && table.triggers.is_empty() && !has_keyless_rows(table)
+}
+
+/// Returns true if no committed row has a key for which a member has not searched.
+async fn search_keys(table: &Table, writes: &[Arc<PostponedWrite>]) -> Result<bool, Error> {
+    let searches = writes.iter().filter_map(|write| write.search.as_ref());
+    let Some(latest) = searches.max_by_key(|search| search.snapshot()) else { return Ok(true) };
+    let rows = writes.iter().filter(|write| write.search.is_some()).flat_map(|write| &write.rows);
+    let rows = concat_batches(&table.columns.to_arrow(), rows)?;
+    Ok(Arc::clone(latest).are_absent(rows).await)
 }
 
 impl PostponedWrite {

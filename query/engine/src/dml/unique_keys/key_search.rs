@@ -68,8 +68,15 @@ pub(crate) async fn existing(
     scan_for_keys(&ctx, keys, rows).await
 }
 
+/// Returns true if a lookup proves that no committed row of the snapshot has a key of these rows. After an error, [`existing`] meets
+/// it again.
+pub(super) async fn are_absent(frame: &Frame, keys: &TableKeys<'_>, rows: &RecordBatch) -> bool {
+    let committed = frame.ctx.with_written_rows(None, Arc::clone(&frame.snapshot.image));
+    matches!(look_up_keys(&committed, keys, rows).await, Ok(Some(found)) if found.num_rows() == 0)
+}
+
 /// Like [`scan_for_keys`], without a plan; `None` if that is not possible.
-pub(super) async fn look_up_keys(
+async fn look_up_keys(
     ctx: &QueryContext,
     keys: &TableKeys<'_>,
     rows: &RecordBatch,

@@ -6,10 +6,9 @@
 //!
 //! A refused write has no effect, and the statement continues with a search for its keys.
 
-use std::{sync::Arc, time::Instant};
+use std::time::Instant;
 
 use arrow::array::RecordBatch;
-use datafusion::common::HashSet;
 use futures::FutureExt as _;
 use hypertide_runtime::{Error, metrics};
 use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
@@ -17,9 +16,9 @@ use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
 use super::{
     Keyed, Policy, free_places,
     key_holders::may_have_new_key,
-    key_search::look_up_keys,
+    key_search,
     replica_lookup::{ReplicaLookups, may_ask_replicas},
-    table_keys::TableKeys,
+    table_keys::{TableKeys, are_distinct},
 };
 
 impl Keyed<'_> {
@@ -54,12 +53,8 @@ impl Keyed<'_> {
         }
         let values = table.columns.keys.iter().map(|key| keys.values_of(key, rows));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
-        let are_distinct = values.iter().all(|values| {
-            let mut seen = HashSet::with_capacity(values.len());
-            values.iter().flatten().all(|value| seen.insert(value))
-        });
         let is_written = match table.hypertable() {
-            _ if !are_distinct => false,
+            _ if !values.iter().all(are_distinct) => false,
             Some(_) => self.try_ordered_append(writer, rows, deadline).await?,
             None => Box::pin(self.try_beside_lookup(keys, writer, rows, deadline)).await?,
         };
@@ -101,13 +96,8 @@ impl Keyed<'_> {
     ) -> Result<bool, Error> {
         let Self { frame, table, .. } = *self;
         let places = free_places(frame, table, writer, (rows, deadline)).await?;
-        // After an error, the search for the keys meets it again.
-        let are_absent = async {
-            let committed = frame.ctx.with_written_rows(None, Arc::clone(&frame.snapshot.image));
-            matches!(look_up_keys(&committed, keys, rows).await, Ok(Some(found)) if found.num_rows() == 0)
-        };
-        let is_written =
-            writer.try_new_keys(table, &places, rows, are_absent.boxed(), deadline).await?;
+        let are_absent = key_search::are_absent(frame, keys, rows).boxed();
+        let is_written = writer.try_new_keys(table, &places, rows, are_absent, deadline).await?;
         metrics::keys_checked(if is_written { "lookup" } else { "refused" });
         Ok(is_written)
     }

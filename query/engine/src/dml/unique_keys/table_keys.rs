@@ -6,7 +6,10 @@ use arrow::{
     array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
     row::{RowConverter, SortField},
 };
-use datafusion::logical_expr::{Expr, ident};
+use datafusion::{
+    common::HashSet,
+    logical_expr::{Expr, ident},
+};
 use hypertide_distributed::value_hashes::value_hashes;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::table_lookup::{TableLookup, comparable};
@@ -24,6 +27,12 @@ use crate::session::{
 
 /// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
 pub(super) type Values = Vec<Option<Box<[u8]>>>;
+
+/// Returns true if no two rows conflict with each other.
+pub(super) fn are_distinct(values: &Values) -> bool {
+    let mut seen = HashSet::with_capacity(values.len());
+    values.iter().flatten().all(|value| seen.insert(value))
+}
 
 /// The keys of a table, with their expressions ready to run. All rows must have exactly the table's columns.
 pub(crate) struct TableKeys<'a> {
@@ -134,6 +143,12 @@ impl<'a> TableKeys<'a> {
         Ok(values
             .map(|(at, row)| elements.may_conflict(at).then(|| Box::from(row.as_ref())))
             .collect())
+    }
+
+    /// Returns true if no two of these rows have a key in common.
+    pub(super) fn are_listed_once(&self, rows: &RecordBatch) -> Result<bool, Error> {
+        let mut keys = self.table.columns.keys.iter().filter(|_| rows.num_rows() > 1);
+        keys.try_fold(true, |all, key| Ok(all && are_distinct(&self.values_of(key, rows)?)))
     }
 
     /// Returns the places that new rows reserve for the computed keys.

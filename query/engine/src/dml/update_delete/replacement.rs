@@ -111,7 +111,7 @@ impl<'a> RowReplacement<'a> {
             let rows = (&new, *deadline);
             tombstones.extend(unique_keys::free_places(frame, table, writer, rows).await?);
         }
-        writer.replace_last(table, tombstones, &new, *deadline).await?;
+        writer.replace_last(table, tombstones, &new, None, *deadline).await?;
         Ok(changed)
     }
 }
