@@ -147,7 +147,7 @@ impl CallExtraction {
                 Some(SetUse::Rows) => {
                     parse_expression(&format!("pg_catalog.unnest(ARRAY({result}))"))?
                 }
-                Some(SetUse::Aggregated) => {
+                Some(SetUse::Source) => {
                     select.from = std::mem::take(&mut select_in(&mut result).from);
                     Expr::Identifier(quoted_name(admin.name))
                 }
@@ -200,7 +200,7 @@ impl CallExtraction {
             | Expr::Exists { subquery, .. }
             | Expr::InSubquery { subquery, .. } => self.take_query(subquery),
             Expr::Function(Function { args: FunctionArguments::Subquery(subquery), .. })
-                if gives_elements(subquery) =>
+                if gives_elements(subquery)? =>
             {
                 self.take_query(subquery)
             }

@@ -2,12 +2,13 @@
 
 use std::ops::ControlFlow;
 
+use hypertide_runtime::Error;
 use hypertide_sql::{
     parser::{
         table_name,
         tree_walk::{SyntaxTree, walk_expressions, walk_expressions_mut},
     },
-    pg_types::catalog::{ProcedureKind, catalog},
+    pg_types::catalog::{Procedure, ProcedureKind, catalog},
 };
 use sqlparser::ast::{Expr, FunctionArguments, Query, SetExpr};
 
@@ -23,8 +24,8 @@ use crate::admin::descriptor::AdminFunction;
 pub(super) enum SetUse {
     /// It gives the rows of the query, in step with other sets.
     Rows,
-    /// It is the only set, and gives the input of the only aggregate.
-    Aggregated,
+    /// It lies in an aggregate or a routine, and gives the rows of FROM, on whose number nothing else depends.
+    Source,
     /// It has at most one row, as a subquery does.
     Value,
 }
@@ -35,20 +36,22 @@ pub(super) fn count_sets(tree: &dyn SyntaxTree) -> usize {
 
 /// Returns the meaning of each set, in the order of a walk that changes the items.
 pub(super) fn find_set_uses(items: &mut dyn SyntaxTree) -> Vec<SetUse> {
-    let (mut uses, mut aggregates) = (Vec::new(), 0);
+    let (mut uses, mut has_other_counts) = (Vec::new(), false);
     let _ = walk_expressions_mut(items, |expr| {
         if function_of(expr).is_some_and(AdminFunction::returns_set) {
             uses.push(SetUse::Rows);
         } else if let Some(inner) = use_within(expr) {
-            aggregates += usize::from(inner == SetUse::Aggregated);
             let within = uses.iter_mut().rev().take(count_sets(&*expr));
             within.filter(|own| **own != SetUse::Value).for_each(|own| *own = inner);
         }
+        has_other_counts |= procedures_of(expr)
+            .iter()
+            .any(|own| own.returns_set || (is_aggregate(own) && count_sets(&*expr) == 0));
         ControlFlow::<()>::Continue(())
     });
-    if aggregates > 1 || uses.len() > 1 {
-        let aggregated = uses.iter_mut().filter(|own| **own == SetUse::Aggregated);
-        aggregated.for_each(|own| *own = SetUse::Value);
+    if has_other_counts || uses.len() > 1 {
+        let sources = uses.iter_mut().filter(|own| **own == SetUse::Source);
+        sources.for_each(|own| *own = SetUse::Value);
     }
     uses
 }
@@ -58,28 +61,48 @@ fn use_within(expr: &Expr) -> Option<SetUse> {
     let Expr::Function(call) = expr else {
         return matches!(expr, Expr::Case { .. }).then_some(SetUse::Value);
     };
-    if matches!(call.args, FunctionArguments::Subquery(_)) {
+    if matches!(call.args, FunctionArguments::Subquery(_))
+        || table_name(&call.name).is_ok_and(|(_, name)| name == "coalesce")
+    {
         return Some(SetUse::Value);
     }
-    let (_, name) = table_name(&call.name).ok()?;
-    let mut kinds = catalog().callable_procedures(&name).iter().map(|own| own.kind);
-    match kinds.any(|kind| matches!(kind, ProcedureKind::Aggregate | ProcedureKind::Window)) {
-        true => Some(SetUse::Aggregated),
-        false => (name == "coalesce").then_some(SetUse::Value),
-    }
+    // The routine of a user may be an aggregate.
+    let procedures = procedures_of(expr);
+    (procedures.is_empty() || procedures.iter().any(is_aggregate)).then_some(SetUse::Source)
+}
+
+/// Returns the built-in functions that an expression may call.
+fn procedures_of(expr: &Expr) -> &'static [Procedure] {
+    let Expr::Function(call) = expr else { return &[] };
+    let name = table_name(&call.name).ok().filter(|_| function_of(expr).is_none());
+    name.map_or(&[], |(_, name)| catalog().callable_procedures(&name))
+}
+
+const fn is_aggregate(procedure: &Procedure) -> bool {
+    matches!(procedure.kind, ProcedureKind::Aggregate | ProcedureKind::Window)
 }
 
 /// Returns true if the calls in `ARRAY(query)` give it rows. Otherwise the query around it takes them, whose columns they may read.
-pub(super) fn gives_elements(query: &Query) -> bool {
-    let SetExpr::Select(select) = query.body.as_ref() else { return has_calls(query) };
+pub(super) fn gives_elements(query: &Query) -> Result<bool, Error> {
+    let SetExpr::Select(select) = query.body.as_ref() else { return Ok(has_calls(query)) };
+    if count_sets(&select.projection) == 0 {
+        return Ok(has_calls(query)
+            && !has_calls(&select.projection)
+            && !has_calls(&select.selection));
+    }
     let correlated = walk_expressions(&select.projection, |expr| {
         match function_of(expr).map(|_| BoundCall::of_expression(expr, String::new())) {
-            Some(Ok(call)) if call.expressions.iter().any(reads_columns) => ControlFlow::Break(()),
+            Some(Ok(call)) if call.expressions.iter().any(reads_columns) => {
+                ControlFlow::Break(call.admin.name)
+            }
             _ => ControlFlow::Continue(()),
         }
     });
-    match count_sets(&select.projection) {
-        0 => has_calls(query) && !has_calls(&select.projection) && !has_calls(&select.selection),
-        _ => correlated.is_continue() || !select.from.is_empty(),
+    match correlated.break_value().filter(|_| select.from.is_empty()) {
+        Some(name) => {
+            Err(Error::unsupported(format_args!("{name} of an outer column within ARRAY"))
+                .with_hint("Call it in FROM, and collect its rows with array_agg."))
+        }
+        None => Ok(true),
     }
 }
