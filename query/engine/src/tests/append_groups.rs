@@ -157,6 +157,16 @@ fn a_group_finds_a_taken_key_and_only_its_own_insert_fails() {
 }
 
 #[test]
+fn a_taken_key_is_reported_before_an_error_of_returning() {
+    let cluster = cluster_with_keys();
+    for (key, state) in [(1, "23505"), (4, "22012")] {
+        let sql = format!("INSERT INTO h VALUES ({key}) RETURNING 1 / (n - n)");
+        assert!(cluster.run(&mut cluster.session(), &sql).contains(state), "{sql}");
+    }
+    assert_eq!(numbers(&cluster), "1 2 3");
+}
+
+#[test]
 fn a_group_searches_at_the_latest_snapshot_of_its_members() {
     let cluster = cluster_with_keys();
     let mut early = WaitingGroup::of(&cluster, &["INSERT INTO h VALUES (4)"]);

@@ -122,6 +122,13 @@ impl Writer {
             && self.may_assume(table, WriteAssumption::NoCompetitor, rows)
     }
 
+    /// Drops a postponed write after a later step of its statement has failed. Returns the error of a taken key, which comes first.
+    pub async fn fail_postponed(&mut self, later: Error) -> Error {
+        let search = self.statement.postponed.take().and_then(|write| write.search.clone());
+        let Some(search) = search else { return later };
+        search.refuse_taken(self).await.err().unwrap_or(later)
+    }
+
     /// Commits a postponed write in a group, and sets [`committed_at`](super::StatementState::committed_at). If that fails, does the
     /// write as [`Writer::replace`] does.
     pub async fn end_postponed(&mut self, deadline: Instant) -> Result<(), Error> {

@@ -115,7 +115,10 @@ impl<'a> UnplannedInsert<'a> {
         };
         let mut result = PartResult { count: changed.count, returned: None };
         if let Some(query) = &compiled.returning {
-            let rows = Box::pin(self.return_rows(session, query, &changed.rows)).await?;
+            let rows = match Box::pin(self.return_rows(session, query, &changed.rows)).await {
+                Ok(rows) => rows,
+                Err(error) => return Err(writer.fail_postponed(error).await),
+            };
             result.returned = Some((Arc::clone(&query.columns), rows));
         }
         run_actions(session, &mut writer, triggers).await?;

@@ -40,7 +40,7 @@ impl Keyed<'_> {
         if !(matches!(policy, Policy::Refuse) && statement.uses_indexes && statement.pushdown)
             || writer.repeats_reads
             || !writer.may_postpone_search(table, rows)
-            || keys.lookups().is_none()
+            || !keys.has_lookup_for_each(rows)?
             || !keys.are_listed_once(rows)?
         {
             return Ok(false);

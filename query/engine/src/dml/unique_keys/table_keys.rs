@@ -145,6 +145,16 @@ impl<'a> TableKeys<'a> {
             .collect())
     }
 
+    /// Returns true if lookups can search for all keys of these rows.
+    pub(super) fn has_lookup_for_each(&self, rows: &RecordBatch) -> Result<bool, Error> {
+        let has_all = self.lookups().is_some_and(|own| own.by_key.iter().all(Option::is_some));
+        let mut keys = self.table.columns.keys.iter().filter(|key| key.nulls_not_distinct);
+        keys.try_fold(
+            has_all,
+            |all, key| Ok(all && !self.elements_of(key, rows)?.has_equal_nulls()),
+        )
+    }
+
     /// Returns true if no two of these rows have a key in common.
     pub(super) fn are_listed_once(&self, rows: &RecordBatch) -> Result<bool, Error> {
         let mut keys = self.table.columns.keys.iter().filter(|_| rows.num_rows() > 1);
