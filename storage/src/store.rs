@@ -562,16 +562,6 @@ impl ChunkStore {
         self.inner.journal.watch().is_slow()
     }
 
-    /// Writes an empty entry to the journal if the disk is slow. Commits no longer wait for it then, so there may be no
-    /// other writes that show whether it has recovered.
-    pub(crate) fn probe_slow_disk(&self) {
-        let journal = &self.inner.journal;
-        if journal.watch().is_slow() && journal.watch().waiting().is_zero() {
-            // Only the duration of the write matters.
-            drop(journal.submit(Vec::new()));
-        }
-    }
-
     /// Returns the bytes of rows in memory.
     #[must_use]
     pub fn memory_used(&self) -> usize {

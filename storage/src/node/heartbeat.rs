@@ -69,7 +69,8 @@ pub(super) async fn run(node: &DataNode) {
             told.entry(address).or_default();
         }
         let started = Instant::now();
-        node.store.probe_slow_disk();
+        // Only the duration of the write matters.
+        drop(node.store.probe_disk());
         let common = common(node, &member, &incoming);
         let mut sends = Vec::with_capacity(told.len());
         for (address, told) in &mut told {

@@ -12,11 +12,14 @@ use std::{
 };
 
 use hypertide_proto::running_clock::RunningClock;
+use tokio::sync::oneshot;
 
 use crate::{ChunkStore, Error, store::lock};
 
 /// Duration of a read from which on queries should use other replicas.
 const STALLED_READ: Duration = Duration::from_secs(1);
+/// Duration of a change from which on the journal tests the disk.
+const STALLED_CHANGE: Duration = Duration::from_secs(1);
 /// Duration of a read, or of a write to the journal, after which the process ends, as access nodes do.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 /// The same for other changes. A healthy disk may take long to sync or delete gigabytes.
@@ -88,6 +91,15 @@ impl ChunkStore {
         self.inner.disk_watch.reads.waiting(Instant::now()) >= STALLED_READ
     }
 
+    /// Writes an empty entry to the journal, whose duration judges the disk, if that is slow or another change stalls. There may be no
+    /// other such writes: commits avoid a slow disk, and a node may have only closed chunks. Returns the end of the write.
+    pub(crate) fn probe_disk(&self) -> Option<oneshot::Receiver<()>> {
+        let journal = &self.inner.journal;
+        let is_doubtful = journal.watch().is_slow()
+            || self.inner.disk_watch.changes.waiting(Instant::now()) >= STALLED_CHANGE;
+        (is_doubtful && journal.watch().waiting().is_zero()).then(|| journal.submit(Vec::new()))
+    }
+
     /// Waits until the disk has not responded for some time, without an error. The process must end then.
     pub async fn hung(&self) -> Error {
         let DiskWatch { reads, changes } = &*self.inner.disk_watch;
@@ -110,6 +122,19 @@ impl ChunkStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stalled_change_makes_an_idle_journal_test_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let config =
+            crate::StoreConfig { background: false, ..crate::StoreConfig::new(dir.path()) };
+        let store = ChunkStore::open(config).unwrap();
+        assert!(store.probe_disk().is_none());
+        let (changes, start) = (&store.inner.disk_watch.changes, Instant::now());
+        let _stalled = changes.begin_call();
+        (0..3).for_each(|second| _ = changes.waiting(start + Duration::from_secs(second)));
+        store.probe_disk().unwrap().blocking_recv().unwrap();
+    }
 
     #[test]
     fn only_a_call_that_does_not_return_adds_up() {
