@@ -198,9 +198,7 @@ impl Keyed<'_> {
             }
             return Ok(rows);
         }
-        let needs_old_rows = firing
-            .as_ref()
-            .is_some_and(|own| own.uses_table() || own.fires_before(TriggerEvent::Update));
+        let needs_old_rows = firing.as_deref().is_some_and(needs_old_rows);
         let taken = Box::pin(self.try_take_existing(keys, writer, &rows, needs_old_rows)).await?;
         let (old, newest) = match &taken {
             Some((old, _)) => (old.clone(), None),
@@ -583,6 +581,11 @@ pub(crate) async fn free_places(
     chunks.extend(sealing);
     let computed = TableKeys::new(frame, table).await?.computed_places(rows)?;
     reserving(frame, table, rows, computed, chunks, writer)
+}
+
+/// Returns true if a trigger must still find the rows that an upsert replaces.
+fn needs_old_rows(firing: &TriggerFiring<'_>) -> bool {
+    firing.uses_table() || firing.fires_before(TriggerEvent::Update)
 }
 
 /// Casts rows to the types of the table, which also removes dictionaries.

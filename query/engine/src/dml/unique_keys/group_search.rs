@@ -37,12 +37,14 @@ impl Keyed<'_> {
     ) -> Result<bool, Error> {
         let Self { frame, table, policy, .. } = *self;
         let statement = frame.ctx.statement();
-        if !(matches!(policy, Policy::Refuse) && statement.uses_indexes && statement.pushdown)
-            || writer.repeats_reads
-            || !writer.may_postpone_search(table, rows)
-            || !keys.has_lookup_for_each(rows)?
-            || !keys.are_listed_once(rows)?
-        {
+        let may_try = matches!(policy, Policy::Refuse)
+            && statement.uses_indexes
+            && statement.pushdown
+            && !writer.repeats_reads
+            && writer.may_postpone_search(table, rows)
+            && keys.has_lookup_for_each(rows)?
+            && keys.are_listed_once(rows)?;
+        if !may_try {
             return Ok(false);
         }
         let search =
