@@ -325,6 +325,10 @@ impl ChunkStore {
 
     /// Starts a scan. Call this and iterate on a thread that may block.
     pub fn scan(&self, request: ScanRequest) -> Result<Scan, Error> {
+        self.inner.disk_watch.time_reader(|| self.start_scan(request))
+    }
+
+    fn start_scan(&self, request: ScanRequest) -> Result<Scan, Error> {
         let inner = &self.inner;
         #[cfg(feature = "bug_visible_per_chunk")]
         let request = match hypertide_proto::planted::shown("bug_visible_per_chunk") {

@@ -47,15 +47,40 @@ impl StalledCluster {
         for statement in ["CREATE TABLE t (n int)", "INSERT INTO t VALUES (1)"] {
             client.batch_execute(statement).await.expect(statement);
         }
-        stalled.stall("d1", "INSERT INTO t VALUES (2)").await;
-        stalled.stall("a1", "CREATE TABLE u (n int)").await;
+        stalled.stall(stalled.control_file("d1"), "INSERT INTO t VALUES (2)").await;
+        stalled.stall(stalled.control_file("a1"), "CREATE TABLE u (n int)").await;
         stalled
     }
 
-    /// Makes the syncs of a node hang, and waits until the statement has caused one.
-    async fn stall(&self, node: &str, statement: &'static str) {
+    /// Starts two data nodes, each of which has all chunks of a compressed table, and has read none.
+    async fn with_compressed_rows() -> Self {
+        let stalled = Self::with_data_nodes(2);
+        let client = stalled.cluster.connect("a1").await;
+        for statement in [
+            "CREATE TABLE t (time bigint NOT NULL, device int, v float8)",
+            "SELECT create_distributed_hypertable('t', 'time', 'device', 2, \
+             chunk_time_interval => 100000, replication_factor => 2)",
+            "INSERT INTO t SELECT n, n % 16, random() FROM generate_series(1, 20000) n",
+            "ALTER TABLE t SET (timescaledb.compress)",
+            "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk",
+        ] {
+            client.batch_execute(statement).await.expect(statement);
+        }
+        stalled
+    }
+
+    /// Reads all rows of that table, which must not wait for the end of `d1`.
+    async fn count_rows(&self) -> i64 {
         let client = self.cluster.connect("a1").await;
-        let file = self.control_file(node);
+        let read = client.query_one("SELECT count(*) FROM t WHERE sqrt(v) < 2", &[]);
+        let row = tokio::time::timeout(LIMIT, read).await.expect("the query ends");
+        assert!(!self.cluster.log_of("d1").contains(VERDICT), "the query waited for the end of d1");
+        row.expect("d2 answers").get(0)
+    }
+
+    /// Makes the calls hang that a control file stands for, and waits until the statement has caused one.
+    async fn stall(&self, file: PathBuf, statement: &'static str) {
+        let client = self.cluster.connect("a1").await;
         std::fs::write(&file, "").expect("the control file can be made");
         tokio::spawn(async move { client.batch_execute(statement).await });
         tokio::task::block_in_place(|| wait_for_file(&file, |text| text == "waiting"));
@@ -120,28 +145,26 @@ async fn nodes_that_are_frozen_during_a_sync_go_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_leave_a_node_whose_reads_hang_and_the_node_ends() {
-    let stalled = StalledCluster::with_data_nodes(2);
-    let client = stalled.cluster.connect("a1").await;
-    for statement in [
-        "CREATE TABLE t (time bigint NOT NULL, device int, v float8)",
-        "SELECT create_distributed_hypertable('t', 'time', 'device', 2, \
-         chunk_time_interval => 100000, replication_factor => 2)",
-        "INSERT INTO t SELECT n, n % 16, random() FROM generate_series(1, 20000) n",
-        "ALTER TABLE t SET (timescaledb.compress)",
-        "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk",
-    ] {
-        client.batch_execute(statement).await.expect(statement);
-    }
+    let stalled = StalledCluster::with_compressed_rows().await;
     let file = stalled.control_file("d1").with_extension("reads");
     std::fs::write(file, "").expect("the control file can be made");
-    let read = client.query_one("SELECT count(*) FROM t WHERE sqrt(v) < 2", &[]);
-    let row = tokio::time::timeout(LIMIT, read).await.expect("the query ends");
-    assert_eq!(row.expect("d2 answers").get::<_, i64>(0), 20_000);
-    assert!(!stalled.cluster.log_of("d1").contains(VERDICT), "the query waited for the end of d1");
+    assert_eq!(stalled.count_rows().await, 20_000);
     let deadline = Instant::now() + LIMIT;
     while stalled.is_running("d1") {
         assert!(Instant::now() < deadline, "d1 does not end");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     assert!(stalled.cluster.log_of("d1").contains(VERDICT));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_leave_a_node_where_they_wait_behind_a_hanging_write() {
+    let stalled = StalledCluster::with_compressed_rows().await;
+    let client = stalled.cluster.connect("a1").await;
+    let late_rows = "INSERT INTO t SELECT 0, n, 0 FROM generate_series(0, 15) n";
+    client.batch_execute(late_rows).await.expect("the disks work");
+    let file = stalled.control_file("d1").with_extension("chunks");
+    stalled.stall(file.clone(), "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk").await;
+    assert_eq!(stalled.count_rows().await, 20_016);
+    std::fs::remove_file(file).expect("the control file exists");
 }

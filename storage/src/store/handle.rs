@@ -24,8 +24,8 @@ use redb::{Database, ReadTransaction, ReadableDatabase};
 use super::{
     contain::contain,
     disk::{
-        Ailment, Disk, Health, OpenError, OpenOptionsRedb, ReadDatabase, failed, open_to_read,
-        open_watched,
+        Ailment, Disk, Health, OpenError, OpenOptionsRedb, ReadDatabase, disk_watch::DiskWatch,
+        failed, open_to_read, open_watched,
     },
     held::Held,
 };
@@ -44,12 +44,13 @@ pub(crate) struct OpenFiles {
     clock: AtomicU64,
     /// The handles that are open, and some that were closed since a file was last opened.
     handles: Mutex<Vec<Weak<Handle>>>,
+    watch: Arc<DiskWatch>,
 }
 
 impl OpenFiles {
-    pub(crate) fn new(limit: usize) -> Arc<Self> {
+    pub(crate) fn new(limit: usize, watch: Arc<DiskWatch>) -> Arc<Self> {
         let (count, clock) = (AtomicUsize::new(0), AtomicU64::new(0));
-        Arc::new(Self { limit, count, clock, handles: Mutex::default() })
+        Arc::new(Self { limit, count, clock, handles: Mutex::default(), watch })
     }
 
     /// Returns the number of open files.
@@ -176,7 +177,7 @@ impl Handle {
         self: &Arc<Self>,
         work: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
     ) -> Result<T, Error> {
-        let state = self.open(false)?;
+        let state = self.files.watch.time_reader(|| self.open(false))?;
         self.contained("read", || match &state.open {
             Some(Open::Reading(database)) => work(&database.begin_read()?),
             Some(Open::Writing(database)) => work(&database.begin_read()?),

@@ -34,7 +34,7 @@ use super::{
     aside, audit,
     cache::StoreCaches,
     cold::ArchiveLink,
-    disk::{Disk, sync_dir, timed_disk::TimedDisk},
+    disk::{Disk, disk_watch::DiskWatch, sync_dir, timed_disk::TimedDisk},
     file::stored,
     files::{FileLimits, Files},
     handle::OpenFiles,
@@ -73,7 +73,7 @@ pub(super) fn open(
     }
     let node = NodeFile::open(disk.as_ref(), &config.dir)?;
     let (mut journal, renewed) = open_journal(disk.as_ref(), &config.dir, &node)?;
-    let limits = file_limits(&config);
+    let limits = file_limits(&config, Arc::clone(&disk_watch));
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
     if marked.is_some() {
         files.suspect_all(&node);
@@ -138,9 +138,9 @@ pub(super) fn open(
     Ok((inner, decisions))
 }
 
-fn file_limits(config: &StoreConfig) -> FileLimits {
+fn file_limits(config: &StoreConfig, watch: Arc<DiskWatch>) -> FileLimits {
     FileLimits {
-        open: OpenFiles::new(config.open_files_max),
+        open: OpenFiles::new(config.open_files_max, watch),
         directory: Memory::new(config.directory_bytes),
         deletes: Memory::new(config.deletes_bytes),
         archive: Arc::new(ArchiveLink::new(&config.dir)),

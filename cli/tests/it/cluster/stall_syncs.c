@@ -1,11 +1,12 @@
 /* A library that nodes load before their C library, so that a test can make their disk hang.
  *
  * While the file CONTROL_DIR/PID exists, the syncs of that process wait. A sync that waits writes a word into the file.
- * CONTROL_DIR/PID.reads does the same for reads.
+ * CONTROL_DIR/PID.reads does the same for reads, and CONTROL_DIR/PID.chunks only for the syncs of chunk files.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -25,6 +26,9 @@ int fsync(int file) {
 }
 
 int fdatasync(int file) {
+    char link[64], path[4096] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/chunks/")) wait_while_stalled(".chunks");
     wait_while_stalled("");
     return syscall(SYS_fdatasync, file);
 }

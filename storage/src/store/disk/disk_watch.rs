@@ -1,7 +1,7 @@
 //! Detection of file operations that hang without an error.
 //!
-//! While a read is stalled, the node fails the probes of access nodes, which then ask another replica. If the disk stays
-//! silent, the process ends. A freeze of the process counts as a second at most.
+//! While a read is stalled, or waits behind a stalled change, the node fails the probes of access nodes, which then ask another
+//! replica. If the disk stays silent, the process ends. A freeze of the process counts as a second at most.
 
 use std::{
     sync::{
@@ -30,6 +30,21 @@ const CHANGE_HUNG_AFTER: Duration = Duration::from_secs(300);
 pub(crate) struct DiskWatch {
     pub(super) reads: RunningCalls,
     pub(super) changes: RunningCalls,
+    /// Readers of chunk files, from before they take a file's locks.
+    readers: RunningCalls,
+}
+
+impl DiskWatch {
+    /// Runs a reader of a chunk's file. It may wait for a writer that opens the file, or close one that was written.
+    pub(crate) fn time_reader<T>(&self, reader: impl FnOnce() -> T) -> T {
+        self.readers.time(reader)
+    }
+
+    fn has_stalled_read(&self, at: Instant) -> bool {
+        let [read, reader, change] =
+            [&self.reads, &self.readers, &self.changes].map(|calls| calls.waiting(at));
+        read >= STALLED_READ || (reader >= STALLED_READ && change >= STALLED_CHANGE)
+    }
 }
 
 /// Calls in progress on any number of threads.
@@ -88,7 +103,7 @@ impl RunningCalls {
 impl ChunkStore {
     /// Returns true if a read has been waiting so long that other replicas should answer.
     pub(crate) fn has_stalled_read(&self) -> bool {
-        self.inner.disk_watch.reads.waiting(Instant::now()) >= STALLED_READ
+        self.inner.disk_watch.has_stalled_read(Instant::now())
     }
 
     /// Writes an empty entry to the journal, whose duration judges the disk, if that is slow or another change stalls. There may be no
@@ -102,8 +117,10 @@ impl ChunkStore {
 
     /// Waits until the disk has not responded for some time, without an error. The process must end then.
     pub async fn hung(&self) -> Error {
-        let DiskWatch { reads, changes } = &*self.inner.disk_watch;
+        let DiskWatch { reads, changes, readers } = &*self.inner.disk_watch;
         loop {
+            // Only an observer lets the time of a call count.
+            readers.waiting(Instant::now());
             for (action, waiting, limit) in [
                 ("write to the journal", self.inner.journal.watch().waiting(), HUNG_AFTER),
                 ("read a file", reads.waiting(Instant::now()), HUNG_AFTER),
@@ -134,6 +151,17 @@ mod tests {
         let _stalled = changes.begin_call();
         (0..3).for_each(|second| _ = changes.waiting(start + Duration::from_secs(second)));
         store.probe_disk().unwrap().blocking_recv().unwrap();
+    }
+
+    #[test]
+    fn a_long_reader_is_stalled_only_beside_a_stalled_change() {
+        let (watch, start) = (DiskWatch::default(), Instant::now());
+        let is_stalled = |mut seconds: std::ops::Range<u64>| {
+            seconds.any(|second| watch.has_stalled_read(start + Duration::from_secs(second)))
+        };
+        assert!(!watch.changes.time(|| is_stalled(0..3)));
+        assert!(!watch.time_reader(|| is_stalled(3..6)));
+        assert!(watch.changes.time(|| watch.time_reader(|| is_stalled(6..9))));
     }
 
     #[test]
