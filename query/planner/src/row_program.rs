@@ -54,7 +54,6 @@ use super::{
     context::QueryContext,
     query_plan::{result_columns, with_nested_types},
     reusable_query::PARAMETER_BYTES_MAX,
-    table_lookup::needs_plan,
 };
 
 /// Number of executions that do not try a program after it has needed a plan.
@@ -146,26 +145,16 @@ impl RowProgram {
         execution: &ExecutionValues<'_>,
         ctx: Option<&QueryContext>,
     ) -> Option<StartedProgram<'_>> {
-        if self.skip_run() {
+        let bytes: usize = execution.parameters.iter().map(ScalarValue::size).sum();
+        if bytes > PARAMETER_BYTES_MAX || self.skip_run() {
             return None;
         }
-        let rows = Box::pin(self.find_rows(execution, ctx)).await.inspect_err(|error| {
+        let run = ProgramRun { execution: *execution, ctx, last_step: None };
+        let rows = Box::pin(self.body.run(run)).await.inspect_err(|error| {
             tracing::debug!(state = error.state.0, "a row program needs a plan");
             self.runs_to_skip.store(SKIPPED_RUNS, Ordering::Relaxed);
         });
         Some(StartedProgram { program: self, rows: rows.ok()? })
-    }
-
-    async fn find_rows(
-        &self,
-        execution: &ExecutionValues<'_>,
-        ctx: Option<&QueryContext>,
-    ) -> Result<ProgramRows, Error> {
-        let bytes: usize = execution.parameters.iter().map(ScalarValue::size).sum();
-        if bytes > PARAMETER_BYTES_MAX {
-            return Err(needs_plan("the parameters are too large"));
-        }
-        self.body.run(ProgramRun { execution: *execution, ctx, last_step: None }).await
     }
 }
 

@@ -27,7 +27,7 @@ pub mod value_list;
 pub use call_places::{HasEffects, check_call_places};
 pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;
-pub use shape_literals::{LiteralReach, ShapeLiterals, without_outer_comments};
+pub use shape_literals::{LiteralReach, ShapeLiterals, array_in_list, without_outer_comments};
 pub use split::{split, token_end};
 pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,

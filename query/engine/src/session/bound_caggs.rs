@@ -85,16 +85,35 @@ pub(crate) async fn bind_usable_caggs(
     Ok(caggs)
 }
 
+/// Returns the hypertables that a query groups so that their continuous aggregates may answer.
+pub(super) fn bucketed_tables(frame: &Frame, query: &BoundQuery) -> BTreeSet<TableId> {
+    let mut tables = BTreeSet::new();
+    if frame.facts.settings.on(USE_CAGGS) {
+        add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut tables);
+    }
+    tables
+}
+
+/// Binds the continuous aggregates that may answer parts of a query.
+pub(super) async fn bind_caggs_for(
+    frame: &Frame,
+    query: &BoundQuery,
+) -> Result<Vec<Arc<BoundCagg>>, Error> {
+    let mut caggs = Vec::new();
+    for table in bucketed_tables(frame, query) {
+        caggs.extend(Box::pin(bind_usable_caggs(frame, table)).await?);
+    }
+    Ok(caggs)
+}
+
 /// Lets continuous aggregates answer the parts of a query that group their hypertables. The result holds these parameter values.
 pub(super) async fn use_caggs(
     frame: &Frame,
     query: &mut BoundQuery,
     values: &[ScalarValue],
 ) -> Result<(), Error> {
-    let mut tables = BTreeSet::new();
-    add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut tables);
-    for table in tables {
-        let caggs = Box::pin(bind_usable_caggs(frame, table)).await?;
+    let caggs = bind_caggs_for(frame, query).await?;
+    if !caggs.is_empty() {
         answer_from_caggs(&mut query.relation, &caggs, &lowering_environment(frame, values));
     }
     Ok(())

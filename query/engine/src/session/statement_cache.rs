@@ -25,7 +25,9 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::ScalarValue;
 use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::Catalog;
-use hypertide_planner::{reusable_query::ReusableQuery, row_program::RowProgram};
+use hypertide_planner::{
+    cagg::cagg_table::BoundCagg, reusable_query::ReusableQuery, row_program::RowProgram,
+};
 use hypertide_runtime::generation_cache::GenerationCache;
 use hypertide_sql::{binder::tree::BoundQuery, parser::Statement, pg_types::pg_type::PgType};
 use sqlparser::ast::Statement as Ast;
@@ -71,6 +73,8 @@ pub(crate) struct CachedStatement {
     pub(crate) form: StatementForm,
     /// A query, for the executions that its form leaves to a plan.
     bound: Option<BoundQuery>,
+    /// The continuous aggregates that may answer it, once it was planned.
+    pub(crate) caggs: OnceLock<Vec<Arc<BoundCagg>>>,
 }
 
 #[derive(Debug)]
@@ -98,6 +102,7 @@ impl CachedStatement {
             columns: OnceLock::new(),
             form,
             bound: None,
+            caggs: OnceLock::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod bound_queries;
 mod calls;
+mod literal_lists;
 mod literals;
 mod moved_conditions;
 mod row_programs;

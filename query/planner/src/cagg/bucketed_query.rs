@@ -51,6 +51,11 @@ pub struct BucketedQuery {
 }
 
 impl BucketedQuery {
+    /// Returns true if it may group only some rows of its source.
+    pub const fn has_conditions(&self) -> bool {
+        !matches!(self.rows, Relation::Table(_))
+    }
+
     /// Analyses the GROUP BY of a definition whose rows have this order.
     pub fn of_view(
         relation: &mut Relation,

@@ -6,11 +6,12 @@
 //! ```
 //!
 //! A quoted literal gets its type by the same rules as a parameter without a declared type. The places where the two
-//! differ keep their literals.
+//! differ keep their literals. A [long list](literal_list) counts as one literal.
 
+mod literal_list;
 mod literal_places;
 
-use std::ops::{ControlFlow, Range};
+use std::ops::{ControlFlow, Range, RangeInclusive};
 
 use sqlparser::{
     ast::{
@@ -20,7 +21,11 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use self::literal_places::walk_values;
+pub use self::literal_list::array_in_list;
+use self::{
+    literal_list::{ListShape, read_list, start_of},
+    literal_places::walk_values,
+};
 use super::{
     byte_position, fold,
     tree_walk::{walk_expressions, walk_expressions_mut},
@@ -49,8 +54,9 @@ struct ShapeLiteral {
     bytes: Range<usize>,
     /// Value without quotes; that of a number includes its sign.
     text: String,
-    /// Type of a number; `None` for a quoted literal.
+    /// Type of a number; `None` for a quoted literal and for a list.
     pg_type: Option<PgType>,
+    list: Option<ListShape>,
 }
 
 /// The literals that become parameters. With fewer of them, a compiled statement knows more.
@@ -69,9 +75,14 @@ impl ShapeLiterals {
         let mut literals = Vec::new();
         // The walk reaches a literal after the sign or the word `interval` that belongs to it.
         let mut visited = None;
+        let mut lists: Vec<RangeInclusive<Location>> = Vec::new();
         let walked = walk_values(statement, reach, |expr| {
-            if let Some(value) = literal_in(expr)
+            if let Some(literal) = read_list(expr, sql) {
+                lists.extend(literal.list.as_ref().map(|list| literal.start..=list.last));
+                literals.push(literal);
+            } else if let Some(value) = literal_in(expr)
                 && visited.replace(value.span.start) != Some(value.span.start)
+                && !lists.iter().any(|list| list.contains(&value.span.start))
             {
                 literals.extend(ShapeLiteral::of(expr, value, sql));
             }
@@ -92,6 +103,7 @@ impl ShapeLiterals {
         for literal in &self.all {
             masked.push_str(&sql[copied..literal.bytes.start]);
             masked.push(MASK);
+            masked.extend(literal.list.as_ref().map(ListShape::mask_end));
             copied = literal.bytes.end;
         }
         masked + &sql[copied..]
@@ -134,9 +146,17 @@ impl ShapeLiterals {
 
     /// Returns the replacement of an expression whose parts are replaced already.
     fn parameter_for(&self, expr: &Expr, given: usize) -> Option<Expr> {
+        let find = |start: Location| {
+            let (at, literal) = self.all.iter().enumerate().find(|(_, own)| own.start == start)?;
+            Some((Value::Placeholder(format!("${}", given + at + 1)), literal.list.as_ref()))
+        };
+        if let Expr::InList { expr, list: items, negated } = expr {
+            let (parameter, list) = find(start_of(items)?)?;
+            let list = list?.items_with(items, Expr::value(parameter));
+            return Some(Expr::InList { expr: expr.clone(), list, negated: *negated });
+        }
         let span = literal_in(expr)?.span;
-        let at = self.all.iter().position(|literal| literal.start == span.start)?;
-        let parameter = Value::Placeholder(format!("${}", given + at + 1));
+        let (parameter, None) = find(span.start)? else { return None };
         let data_type = match expr {
             Expr::TypedString(typed) => typed.data_type.clone(),
             Expr::Interval(_) => DataType::Interval { fields: None, precision: None },
@@ -158,19 +178,10 @@ impl ShapeLiteral {
     fn of(expr: &Expr, value: &ValueWithSpan, sql: &str) -> Option<Self> {
         let start = value.span.start;
         let (before, rest) = sql.split_at_checked(byte_position(sql, start)? - 1)?;
-        let is_negated = matches!(expr, Expr::UnaryOp { .. });
-        let (written, text, pg_type) = match &value.value {
-            Value::SingleQuotedString(text) if !is_negated => {
-                (standard_literal(text), text.clone(), None)
-            }
-            Value::Number(digits, false) if !digits.contains('_') => {
-                let text = if is_negated { format!("-{digits}") } else { digits.clone() };
-                let pg_type = number_type(&text);
-                // Another sign would make the least value of a type overflow, while the binder picks a wider type.
-                (pg_type == number_type(digits)).then_some(())?;
-                (digits.clone(), text, Some(pg_type))
-            }
-            _ => return None,
+        let (text, pg_type) = read_token(expr, value)?;
+        let written = match pg_type {
+            Some(_) => text.trim_start_matches('-').to_owned(),
+            None => standard_literal(&text),
         };
         let is_plain = match expr {
             // The fields and the precision of an interval change how its text is read.
@@ -188,7 +199,28 @@ impl ShapeLiteral {
             _ => true,
         };
         let bytes = before.len()..before.len() + written.len();
-        (is_plain && rest.starts_with(&written)).then_some(Self { start, bytes, text, pg_type })
+        (is_plain && rest.starts_with(&written)).then_some(Self {
+            start,
+            bytes,
+            text,
+            pg_type,
+            list: None,
+        })
+    }
+}
+
+/// Returns the value of the token that [`literal_in`] found in an expression, and the type of a number.
+fn read_token(expr: &Expr, token: &ValueWithSpan) -> Option<(String, Option<PgType>)> {
+    let is_negated = matches!(expr, Expr::UnaryOp { .. });
+    match &token.value {
+        Value::SingleQuotedString(text) if !is_negated => Some((text.clone(), None)),
+        Value::Number(digits, false) if !digits.contains('_') => {
+            let text = if is_negated { format!("-{digits}") } else { digits.clone() };
+            let pg_type = number_type(&text);
+            // Another sign would make the least value of a type overflow, while the binder picks a wider type.
+            (pg_type == number_type(digits)).then_some((text, Some(pg_type)))
+        }
+        _ => None,
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::{
     borrow::Cow,
-    collections::BTreeSet,
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::{Arc, Mutex},
 };
@@ -11,8 +10,8 @@ use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::ScalarValue;
 use futures::future::BoxFuture;
 use hypertide_planner::{
-    cagg::finer_cagg::add_bucketed_tables, query_plan::QueryPlan, query_task::on_query_threads,
-    reusable_query::ReusableQuery, row_program::RowProgram,
+    query_plan::QueryPlan, query_task::on_query_threads, reusable_query::ReusableQuery,
+    row_program::RowProgram,
 };
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -33,7 +32,7 @@ use super::{
 };
 use crate::session::{
     Frame,
-    bound_caggs::{USE_CAGGS, use_caggs},
+    bound_caggs::{bucketed_tables, use_caggs},
     frame::CatalogUse,
     plan_query::{
         bind_change, bind_timeless, describe_query, describe_result, lowering_environment,
@@ -85,6 +84,7 @@ impl StatementShapes<'_> {
             let filters = self.without(LiteralReach::Filters);
             let variant = &filters.unwrap_or(&self.whole).key;
             if let Some(shape) = self.without(LiteralReach::AllValues)
+                && shape.key.is_short()
                 && shape.key != *variant
                 && !self.cache.entries.get(&shape.key).as_ref().is_some_and(is_valid)
                 && self.note_sighting(&shape.key, variant) == Some(false)
@@ -95,7 +95,7 @@ impl StatementShapes<'_> {
                 return;
             }
             for shape in [filters, Some(&self.whole)] {
-                let Some(shape) = shape else { continue };
+                let Some(shape) = shape.filter(|own| own.key.is_short()) else { continue };
                 // A change that is not compiled takes more rounds.
                 let is_urgent =
                     matches!(kind, StatementKind::Change(_)) && !shape.key.parameters.is_empty();
@@ -196,7 +196,6 @@ impl ShapeCompiler<'_> {
         let Some(bound) = bound.filter(|bound| {
             frame.catalog_use() < CatalogUse::Content
                 && !self.needs_literals(&bound.parameters, bound)
-                && (self.shape.literals.is_none() || !may_use_caggs(frame, bound))
         }) else {
             return Ok(None);
         };
@@ -208,11 +207,15 @@ impl ShapeCompiler<'_> {
         let has_all_values = self.has_all_values;
         // With its literals, a condition may be leakproof and exclude chunks.
         let may_keep = literals.is_empty() || !bound.relation.has_barrier();
+        // The literals of each execution decide whether a continuous aggregate answers.
+        let is_undecided = !literals.is_empty() && !bucketed_tables(frame, &bound).is_empty();
         let compiling = async move {
-            // A query that a continuous aggregate answers is not reusable.
-            let mut answered = bound.clone();
-            use_caggs(&owned, &mut answered, &example.parameters).await?;
-            let query = ReusableQuery::new(&answered, &example, &owned.ctx);
+            let (mut answered, mut query) = (bound.clone(), None);
+            if !is_undecided {
+                // A query that a continuous aggregate answers is not reusable.
+                use_caggs(&owned, &mut answered, &example.parameters).await?;
+                query = ReusableQuery::new(&answered, &example, &owned.ctx);
+            }
             let columns = match &query {
                 _ if !has_all_values => None,
                 Some(query) => Some(Arc::clone(query.columns())),
@@ -303,13 +306,4 @@ impl ShapeCompiler<'_> {
                 || (is_interval(*own) && query.relation.any(&mut has_fields))
         })
     }
-}
-
-/// Returns true if the literals of a query may decide whether a continuous aggregate answers it.
-fn may_use_caggs(frame: &Frame, query: &BoundQuery) -> bool {
-    let mut aggregated = BTreeSet::new();
-    if frame.facts.settings.on(USE_CAGGS) {
-        add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut aggregated);
-    }
-    !aggregated.is_empty()
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_planner::{
+    cagg::{cagg_table::BoundCagg, finer_cagg::answer_from_caggs},
     query_plan::QueryPlan,
     query_task::{charge_plans, on_query_threads},
     reusable_query::restore_literals,
@@ -12,12 +13,12 @@ use hypertide_runtime::Error;
 use hypertide_sql::binder::tree::{BoundQuery, Scalar, ScalarKind};
 use sqlparser::ast::Statement as Ast;
 
-use super::StatementHit;
+use super::{CachedStatement, StatementHit};
 use crate::session::{
     Frame,
-    bound_caggs::use_caggs,
+    bound_caggs::{bind_caggs_for, bucketed_tables},
     frame::CatalogUse,
-    plan_query::{plan_bound, plan_query},
+    plan_query::{lowering_environment, plan_bound, plan_query},
 };
 
 /// Greatest size of the expressions of a kept query, in bytes. Views can make those of a short text large.
@@ -48,7 +49,7 @@ impl QuerySource<'_> {
     }
 }
 
-/// Returns `None` if the slots of the entry cannot be filled.
+/// Returns `None` if the slots of the entry cannot be filled, or if a continuous aggregate may need the literals as they were written.
 async fn plan_entry(
     mut frame: Frame,
     hit: StatementHit,
@@ -64,10 +65,40 @@ async fn plan_entry(
         }
         let mut query = hit.entry.bound.clone().expect("the entry was chosen for it");
         restore_literals(&mut query, &hit.literals);
-        use_caggs(&frame, &mut query, &values).await?;
+        let caggs = hit.entry.caggs_for(&frame, &query).await?;
+        if !caggs.is_empty() {
+            answer_from_caggs(&mut query.relation, &caggs, &lowering_environment(&frame, &values));
+            // Its conditions must equal those of the query, in which a list may be an array and a label a parameter.
+            if !hit.literals.is_empty()
+                && caggs.iter().any(|own| own.query.has_conditions())
+                && !bucketed_tables(&frame, &query).is_empty()
+            {
+                return Ok(None);
+            }
+        }
         Ok(Some(plan_bound(&frame, query, &values).await?))
     };
     on_query_threads(&ctx, Box::pin(planning)).await
+}
+
+impl CachedStatement {
+    /// Returns the continuous aggregates that may answer its query. They are bound once, unless they hold functions of the session.
+    async fn caggs_for(
+        &self,
+        frame: &Frame,
+        query: &BoundQuery,
+    ) -> Result<Vec<Arc<BoundCagg>>, Error> {
+        if let Some(caggs) = self.caggs.get() {
+            return Ok(caggs.clone());
+        }
+        let own = frame.clone().with_own_catalog_use();
+        let caggs = bind_caggs_for(&own, query).await?;
+        frame.note_catalog_use(own.catalog_use());
+        if own.catalog_use() < CatalogUse::Content {
+            self.caggs.get_or_init(|| caggs.clone());
+        }
+        Ok(caggs)
+    }
 }
 
 pub(super) fn is_worth_keeping(query: &BoundQuery) -> bool {

@@ -37,6 +37,8 @@ use crate::{
 
 /// Greatest length of a cached text with its search path, in bytes. An ORM names each column of a wide table twice.
 const KEY_BYTES_MAX: usize = 32 << 10;
+/// The same for a text with the literals that its shapes leave out.
+const TEXT_BYTES_MAX: usize = 256 << 10;
 
 /// A text, and all that gives it a meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -128,6 +130,11 @@ impl StatementKey {
             context: Arc::clone(context),
         }
     }
+
+    /// Returns true if the cache may hold this key.
+    pub(super) fn is_short(&self) -> bool {
+        self.text.len() + self.context.search_path.as_ref().map_or(0, String::len) <= KEY_BYTES_MAX
+    }
 }
 
 /// A key, and the literals that it leaves out.
@@ -164,8 +171,7 @@ impl<'a> StatementShapes<'a> {
         parameters: Vec<Option<PgType>>,
     ) -> Option<Self> {
         let settings = &session.settings;
-        let is_cacheable = sql.len() + settings.get("search_path").map_or(0, str::len)
-            <= KEY_BYTES_MAX
+        let is_cacheable = sql.len() <= TEXT_BYTES_MAX
             && !is_cut_off(sql)
             && settings.on(PLAN_CACHE)
             && settings.on(PUSHDOWN);
@@ -256,7 +262,7 @@ impl<'a> StatementShapes<'a> {
         let mut all =
             std::iter::once(&self.whole).chain(masked.filter_map(|reach| self.without(reach)));
         let (shape, entry) = all.find_map(|shape| {
-            let entry = self.cache.entries.get(&shape.key)?;
+            let entry = shape.key.is_short().then(|| self.cache.entries.get(&shape.key))??;
             (is_wanted(&entry) && entry.is_valid_in(catalog)).then_some((shape, entry))
         })?;
         Some((

@@ -97,6 +97,36 @@ fn literals_that_relax_a_barrier_or_cause_a_warning_are_bound_each_time() {
 }
 
 #[test]
+fn a_query_that_a_continuous_aggregate_answers_is_bound_once_with_that_aggregate() {
+    let mut twins = TwinSessions::with_own(&OBJECTS);
+    let count = "SELECT seq_tup_read FROM pg_stat_user_tables WHERE schemaname = 'cached' AND relname = 'm'";
+    let ids = Vec::from_iter((1..20).map(|id| id.to_string())).join(",");
+    for filter in ["true".to_owned(), "mood = 'fine'".to_owned(), format!("id IN ({ids})")] {
+        let groups = |width| {
+            format!("SELECT time_bucket({width}, t) AS b, id, count(*) FROM m WHERE {filter}")
+        };
+        twins.both(&format!(
+            "CREATE MATERIALIZED VIEW c WITH (timescaledb.continuous) AS {} GROUP BY 1, 2",
+            groups(2)
+        ));
+        let sql = |start| format!("{} AND t >= {start} GROUP BY 1, 2 ORDER BY 1, 2", groups(4));
+        let before = twins.cluster.run(&mut twins.cached, count);
+        for start in [0, 2, 4, 6] {
+            assert!(twins.both(&sql(start)).contains("\n8|1|1\n"), "{filter}");
+        }
+        assert_eq!(twins.cluster.run(&mut twins.cached, count), before, "{filter}");
+        assert_eq!(twins.find_entry(&sql(8)).unwrap().caggs.get().unwrap().len(), 1);
+        twins.both("INSERT INTO m VALUES (11, 2)");
+        for start in [3, 11] {
+            assert!(twins.both(&sql(start)).contains("\n8|2|"), "{filter}");
+        }
+        assert_ne!(twins.cluster.run(&mut twins.cached, count), before, "{filter}");
+        twins.both("DROP MATERIALIZED VIEW c");
+        assert!(twins.both(&sql(0)).contains("\n8|1|1\n"), "{filter}");
+    }
+}
+
+#[test]
 fn a_new_chunk_outdates_no_entry() {
     let mut twins = TwinSessions::with_own(&OBJECTS);
     let queries = ["SELECT max(t) FROM m", "SELECT max(t) FROM m JOIN d USING (id)"];

@@ -14,6 +14,7 @@ use crate::{
         operand::{Bound, Operand, PointTo as _, first_start},
         tree::{Comparison, ProcedureRef, ScalarKind},
     },
+    parser::array_in_list,
     pg_types::{
         catalog::{CastContext, ResolvedCall, catalog, common_type, resolve_operator},
         pg_type::{Oid, PgType},
@@ -96,6 +97,9 @@ impl Binder<'_> {
         negated: bool,
     ) -> Bound<Operand> {
         let value = self.bind(expr)?;
+        if let Some((array, samples)) = array_in_list(list) {
+            return Ok(negate_if(negated, self.compare_with_listed(value, array, samples)?));
+        }
         let mut constants = Vec::new();
         let mut others = Vec::new();
         for item in list {
@@ -154,6 +158,35 @@ impl Binder<'_> {
             .map(|item| Ok(self.cast(item, compared, CastContext::Implicit)?.scalar));
         let list = list.collect::<Bound<_>>()?;
         Ok(Operand::boolean(ScalarKind::InList(value.scalar.into(), list), start))
+    }
+
+    /// Like [`Self::compare_with_list`], for an array that stands for constants of the types of the samples.
+    fn compare_with_listed(
+        &mut self,
+        value: Operand,
+        array: &Expr,
+        samples: &[Expr],
+    ) -> Bound<Operand> {
+        let mut array = self.bind(array)?;
+        let place = array.start;
+        let element = catalog().element_of(array.pg_type()).unwrap_or(PgType::UNKNOWN);
+        let mut types = vec![value.pg_type(), element];
+        for sample in samples {
+            types.push(self.bind(sample)?.pg_type());
+        }
+        let common = common_type(&types, "IN").at_operator("in", place)?;
+        let resolved = resolve_operator("=", Some(value.pg_type()), common);
+        let (_, call) = resolved.at_operator("in", place)?;
+        let compared = compared_type(&call);
+        for element in [common].into_iter().chain(compared) {
+            let target = catalog().array_of(element).ok_or_else(|| Error::unsupported("this list"));
+            array = self.cast(array, target.at_operator("in", place)?, CastContext::Implicit)?;
+        }
+        let value = match compared {
+            Some(compared) => self.cast(value, compared, CastContext::Implicit)?,
+            None => value,
+        };
+        self.compare_with_array("=", value, array, false)
     }
 
     /// Binds `expr BETWEEN low AND high`. For BETWEEN SYMMETRIC, `low` has a prefix.

@@ -184,7 +184,7 @@ fn is_leakproof(scalar: &Scalar) -> bool {
         | ScalarKind::IsNotNull(_)
         | ScalarKind::Case(..)
         | ScalarKind::Coalesce(_)
-        | ScalarKind::Cast(_, Cast::Relabel) => true,
+        | ScalarKind::Cast(_, Cast::Relabel | Cast::Elements(None)) => true,
         ScalarKind::Subquery(subquery) => match &subquery.kind {
             SubqueryKind::Quantified { condition, .. } => is_leakproof(condition),
             SubqueryKind::Exists => true,
