@@ -100,6 +100,8 @@ LOADS = [
     KeyLoad("the 10 newest rows of a join", "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
     KeyLoad("a row by `ctid`", "SELECT * FROM customers WHERE ctid IN (SELECT ctid FROM customers WHERE id = :k)"),
     KeyLoad("a row by the prefix of a regular expression", "SELECT * FROM customers WHERE lower(email) ~ '^user:k@'"),
+    KeyLoad("300 rows by a list of keys",
+            f"\\set end random(10, 99)\nSELECT * FROM customers WHERE id IN ({', '.join(f'{start}:end' for start in range(100, 1000, 3))})"),
     KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",
             "UPDATE tasks SET state = 'done' WHERE id = "
             "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
