@@ -11,6 +11,7 @@
 //! and offset in a stream before Arrow uses it. Only the column types of `hypertide_proto::schema` are accepted.
 
 mod ipc;
+mod shared_schemas;
 mod slices;
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use arrow::{
 };
 use hypertide_proto::schema::COLUMNS_MAX;
 
-use super::DICTIONARY_ENTRIES_MAX;
+use super::{DICTIONARY_ENTRIES_MAX, shared_schemas::share_schema};
 
 const CONTINUATION: u32 = u32::MAX;
 
@@ -31,7 +31,8 @@ type Wrong = String;
 pub(super) fn read(stream: Buffer, rows_max: usize) -> Result<Vec<RecordBatch>, Wrong> {
     let mut messages = Messages { stream: &stream, rest: &stream };
     let first = messages.next()?.ok_or("there is no schema")?;
-    let schema = read_schema(&first)?;
+    let (message, _) = stream.split_at(stream.len() - messages.rest.len());
+    let schema = share_schema(message, || read_schema(&first))?;
     let texts = Arc::new(Schema::new(vec![Field::new("", DataType::Utf8, true)]));
     let (mut batches, mut dictionaries) = (Vec::new(), Dictionaries::new());
     let mut rows_left = rows_max;
@@ -100,7 +101,7 @@ impl<'a> Messages<'a> {
     }
 }
 
-fn read_schema(message: &Message<'_>) -> Result<SchemaRef, Wrong> {
+fn read_schema(message: &Message<'_>) -> Result<Schema, Wrong> {
     let root = message.root;
     let schema = root.header_as_schema().ok_or("the first message is not a schema")?;
     if root.version() != ipc::MetadataVersion::V5 || !message.body.is_empty() {
@@ -123,7 +124,7 @@ fn read_schema(message: &Message<'_>) -> Result<SchemaRef, Wrong> {
     hypertide_proto::self_check!(
         schema.fields().iter().all(|field| super::supports(field.data_type()))
     );
-    Ok(Arc::new(schema))
+    Ok(schema)
 }
 
 /// Returns true if tables can have columns of this type, which Arrow then converts without a panic.

@@ -281,3 +281,18 @@ fn a_huge_string_travels() {
     let back = decode(&encoded.payload, encoded.decoded_bytes).expect("it decodes");
     assert_eq!(back, [rows]);
 }
+
+#[test]
+fn parts_share_their_schema_for_as_long_as_one_has_it() {
+    let decoded = |name: &str, value: i64| {
+        let rows = batch([(name, Arc::new(Int64Array::from(vec![value])) as ArrayRef)].into_iter());
+        decode_stream(&stream_of(&rows)).expect("it decodes").remove(0).schema()
+    };
+    let (first, second) = (decoded("shared", 1), decoded("shared", 2));
+    assert!(Arc::ptr_eq(&first, &second));
+    assert_eq!(decoded("other", 1).field(0).name(), "other");
+    let weak = Arc::downgrade(&first);
+    drop((first, second));
+    assert_eq!(weak.strong_count(), 0);
+    assert_eq!(decoded("shared", 3).field(0).name(), "shared");
+}
