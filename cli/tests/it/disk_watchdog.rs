@@ -161,10 +161,21 @@ async fn queries_leave_a_node_whose_reads_hang_and_the_node_ends() {
 async fn queries_leave_a_node_where_they_wait_behind_a_hanging_write() {
     let stalled = StalledCluster::with_compressed_rows().await;
     let client = stalled.cluster.connect("a1").await;
-    let late_rows = "INSERT INTO t SELECT 0, n, 0 FROM generate_series(0, 15) n";
-    client.batch_execute(late_rows).await.expect("the disks work");
     let file = stalled.control_file("d1").with_extension("chunks");
-    stalled.stall(file.clone(), "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk").await;
-    assert_eq!(stalled.count_rows().await, 20_016);
-    std::fs::remove_file(file).expect("the control file exists");
+    let mut rows = 20_000;
+    // Queries read only one of the two chunks at `d1`.
+    for compression in [
+        "SELECT compress_chunk(chunk) FROM (SELECT * FROM show_chunks('t') chunk ORDER BY 1 LIMIT 1) own",
+        "SELECT compress_chunk(chunk) FROM (SELECT * FROM show_chunks('t') chunk ORDER BY 1 OFFSET 1) own",
+    ] {
+        let late_rows = "INSERT INTO t SELECT 0, n, 0 FROM generate_series(0, 15) n";
+        client.batch_execute(late_rows).await.expect("the disks work");
+        rows += 16;
+        stalled.stall(file.clone(), compression).await;
+        assert_eq!(stalled.count_rows().await, rows);
+        std::fs::remove_file(&file).expect("the control file exists");
+        // No cache holds the new files.
+        let all = "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk";
+        client.batch_execute(all).await.expect("the disks work again");
+    }
 }

@@ -12,7 +12,7 @@ const OBJECTS: [&str; 3] = [
      i * interval '1 hour' FROM generate_series(1, 60) i",
 ];
 
-/// Tests, the item in which `#` stands for 1, 2 and so on, and further items, separated by `|`.
+/// Tests, the item in which `#` stands for 1, 2 and so on and `@` for 01, 02, and further items, separated by `|`.
 const LISTS: [(&str, &str, &str); 19] = [
     ("id IN", "#", "-5|3000000000|40.0|40.5|1e2|'40'|NULL|-2147483648|4_0|20 + 20"),
     ("id NOT IN", "#", "40|NULL"),
@@ -28,7 +28,7 @@ const LISTS: [(&str, &str, &str); 19] = [
     ("padded IN", "'#'", "'40  '|'too long'"),
     (
         "key IN",
-        "'00000000-0000-0000-0000-00000000#000'::uuid",
+        "'00000000-0000-0000-0000-0000000000@'::uuid",
         "'00000000000000000000000000000040'::uuid|'x'::uuid",
     ),
     ("day IN", "'2000-01-#'", "'2000-02-02 12:00'|'2000-02-30'"),
@@ -40,7 +40,9 @@ const LISTS: [(&str, &str, &str); 19] = [
 ];
 
 fn condition(test: &str, item: &str, length: usize, further: &[&str]) -> String {
-    let items = Vec::from_iter((1..=length).map(|n| item.replace('#', &n.to_string())));
+    let items = Vec::from_iter(
+        (1..=length).map(|n| item.replace('#', &n.to_string()).replace('@', &format!("{n:02}"))),
+    );
     let items = items.iter().map(String::as_str).chain(further.iter().copied());
     format!("{test} ({})", Vec::from_iter(items).join(", "))
 }
