@@ -1,4 +1,4 @@
-//! One copy of each schema for all decoded batches. That of a small part would take more memory than the part is charged.
+//! One copy of each schema for all decoded batches. A schema can take more memory than the rows of a small part.
 
 use std::{
     collections::HashMap,

@@ -68,11 +68,11 @@ async fn plan_entry(
         let caggs = hit.entry.caggs_for(&frame, &query).await?;
         if !caggs.is_empty() {
             answer_from_caggs(&mut query.relation, &caggs, &lowering_environment(&frame, &values));
-            // Its conditions must equal those of the query, in which a list may be an array and a label a parameter.
-            if !hit.literals.is_empty()
-                && caggs.iter().any(|own| own.query.has_conditions())
-                && !bucketed_tables(&frame, &query).is_empty()
-            {
+            // The query must repeat the conditions of an aggregate, but its lists may have become arrays and its enums parameters.
+            let may_differ =
+                !hit.literals.is_empty() && caggs.iter().any(|own| own.query.has_conditions());
+            let is_answered = || bucketed_tables(&frame, &query).is_empty();
+            if may_differ && !is_answered() {
                 return Ok(None);
             }
         }
@@ -82,7 +82,7 @@ async fn plan_entry(
 }
 
 impl CachedStatement {
-    /// Returns the continuous aggregates that may answer its query. They are bound once, unless they hold functions of the session.
+    /// Returns the continuous aggregates that may answer its query. They are bound once, unless they call routines or warn.
     async fn caggs_for(
         &self,
         frame: &Frame,

@@ -125,3 +125,26 @@ fn lists_share_an_entry_for_a_hypertable_and_behind_a_barrier() {
         assert!(twins.find_entry(&sql(30)).is_some(), "{source}");
     }
 }
+
+#[test]
+fn a_list_finds_its_rows_by_an_index_under_row_security() {
+    let mut twins = TwinSessions::with_own(&OBJECTS);
+    twins.change("CREATE ROLE writer IN ROLE pg_read_all_data, pg_write_all_data");
+    for sql in [
+        "ALTER TABLE u ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY p ON u USING (id > 0)",
+        "SET ROLE writer",
+    ] {
+        assert!(!twins.both(sql).contains("ERROR"), "{sql}");
+    }
+    let count_read = |twins: &mut TwinSessions| -> usize {
+        let sql = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relid = 'u'::regclass";
+        twins.cluster.run(&mut twins.cached, sql).lines().nth(1).unwrap().parse().unwrap()
+    };
+    for (item, length) in [("#", 16), ("#", 17), ("'#'::int", 16), ("'#'::int", 17)] {
+        let before = count_read(&mut twins);
+        let sql = format!("UPDATE u SET n = 1 WHERE {}", condition("id IN", item, length, &[]));
+        assert_eq!(twins.both(&sql), format!("UPDATE {length}\n"));
+        assert_eq!(count_read(&mut twins) - before, length, "{item}");
+    }
+}

@@ -12,7 +12,7 @@ use crate::{
     binder::tree::{
         Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind, comparison_of,
     },
-    pg_types::pg_type::PgType,
+    pg_types::{catalog::catalog, pg_type::PgType},
 };
 
 /// The limit of a barrier. An OFFSET can be added to it.
@@ -191,8 +191,9 @@ fn is_leakproof(scalar: &Scalar) -> bool {
             SubqueryKind::Value(_) | SubqueryKind::Array(_) => false,
         },
         ScalarKind::Array(items) => items.iter().all(|item| item.pg_type.oid != scalar.pg_type.oid),
-        ScalarKind::Cast(value, Cast::Function(_)) => {
+        ScalarKind::Cast(value, Cast::Function(_) | Cast::Elements(Some(_))) => {
             let rank = |own| {
+                let own = catalog().element_of(own).unwrap_or(own);
                 [
                     PgType::INT2,
                     PgType::INT4,

@@ -1,8 +1,8 @@
 //! A long list of literals after IN, which becomes one array. Lists of similar lengths then have one shape.
 //!
 //! ```text
-//! id IN (7, 9, …)                      id IN (7, ALL-OF $1)            '{"7","9",…}'
-//! id IN ('a…'::uuid, 'b…'::uuid, …)    id IN (ALL-OF $1::uuid[])       '{"a…","b…",…}'
+//! id IN (7, 9, …)                      id IN (7, each of $1)           '{"7","9",…}'
+//! id IN ('a…'::uuid, 'b…'::uuid, …)    id IN (each of $1::uuid[])      '{"a…","b…",…}'
 //! ```
 //!
 //! A number stays as a sample of the widest type.
@@ -29,7 +29,7 @@ pub(super) struct ListShape {
     pub(super) last: Location,
     /// The type of the widest number, and its position.
     widest: Option<(PgType, usize)>,
-    /// Long lists may need a plan, which must not slow down the short ones.
+    /// Binary logarithm of the length. Long lists may need a plan, which must not slow down the short ones.
     magnitude: u32,
 }
 
