@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The statements to which a policy applies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum PolicyCommand {
     /// All of them.

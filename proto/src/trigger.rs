@@ -23,7 +23,7 @@ pub struct TriggerClauses {
 }
 
 /// A kind of change, in the order of the bits of `pg_trigger.tgtype`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum TriggerEvent {
     /// New rows.

@@ -9,6 +9,7 @@
 
 mod after_queue;
 mod batched_insert;
+mod compiled_trigger;
 mod firing;
 pub(crate) mod loaded_rows;
 pub(crate) mod old_row_locks;

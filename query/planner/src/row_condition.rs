@@ -48,12 +48,13 @@ pub struct CompiledCondition {
 impl CompiledCondition {
     /// Compiles the conditions on a scan; `None` unless a data node gets the same result as the statement.
     pub fn new(
-        conditions: &[Scalar],
+        conditions: &[&Scalar],
         scan: &TableScan,
         style: TextStyle,
         ctx: &QueryContext,
     ) -> Option<Self> {
-        let all = Scalar { kind: ScalarKind::And(conditions.to_vec()), pg_type: PgType::BOOL };
+        let kind = ScalarKind::And(conditions.iter().copied().cloned().collect());
+        let all = Scalar { kind, pg_type: PgType::BOOL };
         if conditions.is_empty() || all.any(&mut is_volatile_call) {
             return None;
         }

@@ -37,7 +37,7 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::tree::BoundQuery,
+    binder::tree::{BoundQuery, ColumnId},
     lower::{Environment, Strictness, lower_query},
     pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
@@ -110,21 +110,27 @@ impl RowProgram {
         })
     }
 
-    /// Lets the lookup of a query over one table take a reservation along. Returns true if it tests the whole condition; `None` if
-    /// there is no such lookup.
-    pub fn mark_source(&mut self) -> Option<bool> {
+    /// Lets the lookup of the table with a column take a reservation along. Returns true if it tests all conditions on that table
+    /// alone; `None` if there is no such lookup, or if anything but these and LIMIT may drop one of its rows.
+    pub fn mark_source(&mut self, column: ColumnId) -> Option<bool> {
         let mut steps = self.body.main.steps.iter_mut();
-        let (join, later) = steps.find_map(|step| match step {
-            ProgramStep::Join(join) => Some((join.as_mut(), [].as_slice())),
-            ProgramStep::LimitedJoin(limited) => {
-                Some((&mut limited.join, limited.later.as_slice()))
-            }
-            _ => None,
+        let (lookup, tests, conditions, later) = steps.find_map(|step| {
+            let (join, later) = match step {
+                ProgramStep::Join(join) => (join.as_mut(), [].as_slice()),
+                ProgramStep::LimitedJoin(limited) => (&mut limited.join, limited.later.as_slice()),
+                _ => return None,
+            };
+            let JoinSource::Stored(lookup, tests) = &mut join.source else { return None };
+            let conditions = join.left_conditions.as_ref().map_or(0, Vec::len);
+            tests.columns.contains(&column).then_some((lookup, &*tests, conditions, later))
         })?;
-        let JoinSource::Stored(lookup, _) = &mut join.source else { return None };
-        lookup.is_source = true;
-        let mut rest = later.iter().chain(steps.map(|step| &*step));
-        Some(rest.all(|step| !matches!(step, ProgramStep::Filter(_))))
+        let dropping = later.iter().chain(steps.map(|step| &*step)).filter(|step| match step {
+            ProgramStep::Join(join) => join.left_conditions.is_none(),
+            other => matches!(other, ProgramStep::Filter(_) | ProgramStep::LimitedJoin(_)),
+        });
+        // A row that was found by the values of earlier rows passes the joined conditions with one of them.
+        lookup.is_source = conditions + dropping.count() == tests.joined + tests.untested;
+        lookup.is_source.then_some(tests.untested == 0)
     }
 
     /// Returns true if the program ends with calls that must run only once.

@@ -8,6 +8,7 @@ use datafusion::{
     logical_expr::TableSource,
 };
 use hypertide_sql::binder::{
+    RowsTable,
     schema::TableDefinition,
     tree::{Relation, TableScan},
 };
@@ -33,6 +34,19 @@ impl TableSource for TableSlot {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.columns)
     }
+}
+
+/// Lets a query read the slot with this number in place of some rows.
+pub fn replace_by_slot(relation: &mut Relation, rows: &RowsTable, number: usize) {
+    rewrite_relations(relation, &mut |part| {
+        if let Relation::Table(scan) = part
+            && let Ok(provider) = source_as_provider(&scan.table.source)
+            && provider.downcast_ref().is_some_and(|own| std::ptr::eq(own, rows))
+        {
+            let slot = TableSlot { number, columns: rows.columns(), is_in_memory: true };
+            Arc::make_mut(&mut scan.table).source = Arc::new(slot);
+        }
+    });
 }
 
 /// Puts the tables of an execution into the slots of a query that is about to be planned.

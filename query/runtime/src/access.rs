@@ -47,8 +47,15 @@ pub struct Rights {
     ignores_force: bool,
 }
 
+/// All that can tell apart two rights of one role in one catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct RightsMode {
+    origin: TextOrigin,
+    ignores_force: bool,
+}
+
 /// The author of the SQL text whose names are checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum TextOrigin {
     /// A client. A relation also needs USAGE on its schema.
     Client,
@@ -147,6 +154,11 @@ impl Rights {
     /// Returns the name of the role.
     pub fn name(&self) -> &str {
         &self.role.name
+    }
+
+    /// Returns the way in which the rights of the role apply.
+    pub const fn mode(&self) -> RightsMode {
+        RightsMode { origin: self.origin, ignores_force: self.ignores_force }
     }
 
     /// Returns true if the role may do everything.
@@ -308,7 +320,8 @@ impl Rights {
         Object::Database(self.catalog().database_name())
     }
 
-    fn catalog(&self) -> &Catalog {
+    /// Returns the catalog that decides.
+    pub fn catalog(&self) -> &Catalog {
         &self.image.catalog
     }
 }

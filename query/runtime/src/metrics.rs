@@ -9,6 +9,7 @@ use crate::Error;
 const STATEMENTS: &str = "hypertide_statements_total";
 const STATEMENT_SECONDS: &str = "hypertide_statement_seconds";
 const PLAN_CACHE_LOOKUPS: &str = "hypertide_plan_cache_lookups_total";
+const COMPILE_STEPS: &str = "hypertide_compile_steps_total";
 const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
 const COMMIT_GROUPS: &str = "hypertide_commit_groups_total";
@@ -44,6 +45,10 @@ pub fn describe_metrics() {
         "Time until a statement completed or began to return rows"
     );
     describe_counter!(PLAN_CACHE_LOOKUPS, "Lookups in the plan cache, by outcome");
+    describe_counter!(
+        COMPILE_STEPS,
+        "Texts that were bound and queries that were planned, by step"
+    );
     describe_gauge!(SESSIONS, "Open sessions over PostgreSQL and Flight SQL");
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
     describe_counter!(COMMIT_GROUPS, "Groups in which single-row changes were committed");
@@ -104,6 +109,11 @@ pub fn statement_failed(error: &Error) {
 /// Records a lookup in the plan cache.
 pub fn plan_cache_lookup(found: bool) {
     counter!(PLAN_CACHE_LOOKUPS, "outcome" => if found { "hit" } else { "miss" }).increment(1);
+}
+
+/// Records that a text was bound, or that a query was planned.
+pub fn compile_step(step: &'static str) {
+    counter!(COMPILE_STEPS, "step" => step).increment(1);
 }
 
 /// Records committed rows.

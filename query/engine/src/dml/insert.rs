@@ -15,7 +15,6 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
-use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
 use hypertide_sql::{
@@ -39,6 +38,7 @@ use crate::{
         Frame, plan_query,
         resolve_table::{called_sequence, default_of},
         sequences,
+        statement_cache::changes::UpdateForm,
     },
     triggers::TriggerFiring,
 };
@@ -149,7 +149,7 @@ fn no_arbiter(table: &Table, arbiter: &Arbiter) -> Error {
 pub(crate) fn compiled_policy(
     table: &Table,
     conflict: Option<&Conflict>,
-    query: Option<&Arc<CompiledQuery>>,
+    query: Option<&UpdateForm>,
 ) -> Result<Option<Policy>, Error> {
     let mut policy = policy_of(table, conflict)?;
     if let Some(Policy::Update(update)) = &mut policy {

@@ -6,13 +6,12 @@ use arrow::{
     array::{ArrayRef, AsArray, RecordBatch},
     compute::concat_batches,
 };
-use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::compiled_expression::ExecutionValues;
 use hypertide_proto::row_security::PolicyCommand;
 use hypertide_runtime::{Error, access::Rights};
 use hypertide_sql::{
-    binder::statement::{Returning, RowRule},
+    binder::statement::Returning,
     pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle},
 };
 use hypertide_system_catalog::{row_expression, user_types::value_text};
@@ -124,10 +123,8 @@ async fn evaluate(
     kind: RuleKind,
     rows: &RecordBatch,
 ) -> Result<Vec<RecordBatch>, Error> {
-    match kind.compile(frame, table).await {
-        Some(query) => query.run(rows, &frame.execution(&[])).await,
-        None => Box::pin(run_plan(frame, table, kind.parse(table)?, rows)).await,
-    }
+    let rules = kind.compile(frame, table).await?;
+    rules.value.run(frame, &rules.slots, rows).await
 }
 
 /// Like [`enforce`], for the rows of a compiled statement.
@@ -247,20 +244,6 @@ impl RuledRows<'_> {
             false => error,
         })
     }
-}
-
-async fn run_plan(
-    frame: &Frame,
-    table: &Table,
-    rules: Vec<RowRule>,
-    rows: &RecordBatch,
-) -> Result<Vec<RecordBatch>, Error> {
-    let Returning { rows: input, query } =
-        plan_query::bind_row_rules(&frame.with_stored_names(), table, rules).await?;
-    input.set_rows(std::slice::from_ref(rows))?;
-    let results =
-        plan_query::plan_bound(frame, query, &[]).await?.execute_for_insert(&frame.ctx).await?;
-    Ok(results.try_collect().await?)
 }
 
 fn shown_value(value: &ArrayRef, labels: Option<&EnumDefinition>, style: TextStyle) -> String {

@@ -44,7 +44,6 @@ use datafusion::{
     execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation},
 };
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_proto::{ids::Generation, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::statement::ConflictUpdate;
@@ -65,7 +64,9 @@ use super::{
     },
 };
 use crate::{
-    session::{Frame, plan_query, plan_query::in_column_type},
+    session::{
+        Frame, plan_query, plan_query::in_column_type, statement_cache::changes::UpdateForm,
+    },
     triggers::{RowVersions, TriggerFiring, differing_columns},
 };
 
@@ -96,8 +97,8 @@ pub(crate) struct Update {
     pub(crate) key: usize,
     /// The new values and the condition.
     pub(crate) clause: ConflictUpdate,
-    /// The query of a compiled statement. Sessions then share the clause, so its table of rows must stay empty.
-    pub(crate) compiled: Option<Arc<CompiledQuery>>,
+    /// `None` unless the statement is compiled.
+    pub(crate) compiled: Option<UpdateForm>,
 }
 
 /// Writes the rows of one statement to a table with unique keys.
@@ -417,16 +418,8 @@ impl Keyed<'_> {
         let old = take_record_batch(old, &UInt32Array::from(olds.clone()))?;
         self.frame.check_conflicting_rows(self.table, &old).await?;
         let excluded_rows = take_record_batch(new, &UInt32Array::from(news.clone()))?;
-        let ConflictUpdate { rows, query, assigned, .. } = &update.clause;
-        let conflicts = conflicts(&old, &excluded_rows)?;
-        let results = match &update.compiled {
-            Some(query) => query.run(&conflicts, &self.frame.execution(self.values)).await?,
-            None => {
-                rows.set_rows(&[conflicts])?;
-                let plan = plan_query::plan_bound(self.frame, query.clone(), self.values).await?;
-                plan.collect(&self.frame.ctx).await?
-            }
-        };
+        let results = self.run_update(update, conflicts(&old, &excluded_rows)?).await?;
+        let results: Vec<_> = results.into_iter().filter(|rows| rows.num_rows() > 0).collect();
         let Some(schema) = results.first().map(RecordBatch::schema) else {
             return none();
         };
@@ -438,13 +431,34 @@ impl Keyed<'_> {
         let excluded = excluded.copied().collect();
         let gone = take_record_batch(&old, numbers)?;
         let mut columns: Vec<ArrayRef> = gone.columns().to_vec();
-        for (at, values) in assigned.iter().zip(results.columns().iter().skip(1)) {
+        for (at, values) in update.clause.assigned.iter().zip(results.columns().iter().skip(1)) {
             let column = self.table.columns.columns.get(*at).expect("it is a column's position");
             let place = columns.get_mut(*at).expect("there is an array for each column");
             *place = in_column_type(values, column, self.frame.zone)?;
         }
         let changed = RecordBatch::try_new(new.schema(), columns)?;
         Ok(UpdatedRows { gone, changed, excluded })
+    }
+
+    /// Runs the query of DO UPDATE.
+    async fn run_update(
+        &self,
+        Update { clause, compiled, .. }: &Update,
+        conflicts: RecordBatch,
+    ) -> Result<Vec<RecordBatch>, Error> {
+        let (frame, values) = (self.frame, self.values);
+        let program = match compiled {
+            Some(UpdateForm::Direct(query)) => {
+                return query.run(&conflicts, &frame.execution(values)).await;
+            }
+            Some(UpdateForm::Program(program)) => Some(program.as_ref()),
+            None => None,
+        };
+        clause.rows.set_rows(&[conflicts])?;
+        if let Some(started) = frame.start_program(program, values).await {
+            return Ok(vec![frame.finish_program(started, values).await?]);
+        }
+        plan_query::plan_bound(frame, clause.query.clone(), values).await?.collect(&frame.ctx).await
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod chunk_rewrite;
 pub(crate) mod group_commit;
 mod identical_rows;
 pub(crate) mod matched_rows;
+mod merge;
 pub(crate) mod point_program;
 mod predicate_delete;
 pub(crate) mod present_rows;
@@ -26,30 +27,23 @@ pub(crate) mod triggered_rows;
 use std::sync::Arc;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
-    compute::{filter, filter_record_batch},
-    datatypes::{Field, Int32Type, Schema},
+    array::{Array, ArrayRef, RecordBatch},
+    datatypes::{Field, Schema},
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
-use hypertide_proto::row_security::PolicyCommand;
 use hypertide_runtime::Error;
-use hypertide_sql::{
-    binder::statement::{MatchingRows, MergeKind, MergedRows},
-    pg_types::time_zone::Zone,
-};
+use hypertide_sql::{binder::statement::MatchingRows, pg_types::time_zone::Zone};
 use hypertide_write::writer::Writer;
-use matched_rows::{Reading, identifying_columns, read_source};
+use matched_rows::Reading;
+pub(crate) use merge::merge;
 use replacement::RowReplacement;
 
 use super::{
     change::{ChangedRows, TableChange},
     row_rules, unique_keys,
 };
-use crate::{
-    session::{plan_query::in_column_type, write_needs::WriteNeeds},
-    triggers::differing_columns,
-};
+use crate::{session::plan_query::in_column_type, triggers::differing_columns};
 
 /// Replaces rows by their new versions. Returns these only for RETURNING.
 pub(crate) async fn update(
@@ -154,78 +148,6 @@ async fn delete_by_condition(
     writer.changes_of(&change.table).deleted += count;
     writer.replace(&change.table, exact.tombstones(change.frame), &[], change.deadline).await?;
     Ok(ChangedRows { count, ..ChangedRows::default() })
-}
-
-/// Runs a MERGE.
-pub(crate) async fn merge(
-    change: &TableChange<'_>,
-    writer: &mut Writer,
-    merged: &MergedRows,
-) -> Result<ChangedRows, Error> {
-    let table = &change.table;
-    let all = table.columns.columns.len();
-    let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
-    let columns: Vec<usize> = (0..all).collect();
-    let matched = read_source(change, || merged.query.clone(), &columns).await?;
-    let mut matched = row_ids::refuse_repeats(change.frame, matched).await?;
-    let mut replacement = RowReplacement::new(change, &columns, &by);
-    if matched.is_bulk {
-        replacement.use_spool(None).await?;
-    }
-    while let Some(batch) = &matched.rows.try_next().await? {
-        replacement.count_rows(batch, false).await?;
-        let clauses = batch.column(2 * all).as_primitive::<Int32Type>();
-        let is = |wanted: &[MergeKind]| -> BooleanArray {
-            let kind = |clause: i32| merged.actions.get(usize::try_from(clause).ok()?);
-            let one = |clause: Option<i32>| {
-                clause.and_then(kind).is_some_and(|kind| wanted.contains(kind))
-            };
-            clauses.iter().map(|clause| Some(one(clause))).collect()
-        };
-        let gone = filter_record_batch(batch, &is(&[MergeKind::Update, MergeKind::Delete]))?;
-        let added = filter_record_batch(batch, &is(&[MergeKind::Update, MergeKind::Insert]))?;
-        let values = table.columns.columns.iter().zip(added.columns().iter().skip(all));
-        let values = values.map(|(column, value)| in_column_type(value, column, change.frame.zone));
-        let values = values.collect::<Result<Vec<_>, _>>()?;
-        let new = RecordBatch::try_new(table.columns.to_arrow(), values)?;
-        let old = if is(&[MergeKind::Insert]).true_count() == 0 { added.columns() } else { &[] };
-        let added = row_rules::apply_rules(change.frame, table, old, new).await?;
-        if writer.needs_old_rows(table)
-            || table.security.is_enabled
-            || WriteNeeds::of(table).foreign_keys
-        {
-            let old = |kind| filter_record_batch(batch, &is(&[kind]));
-            let are_added = is(&[MergeKind::Update, MergeKind::Insert]);
-            let new =
-                |kind| filter_record_batch(&added, filter(&is(&[kind]), &are_added)?.as_boolean());
-            if table.security.is_enabled {
-                let frame = change.frame;
-                frame
-                    .check_merged_rows(table, PolicyCommand::Delete, &old(MergeKind::Delete)?)
-                    .await?;
-                frame
-                    .check_merged_rows(table, PolicyCommand::Update, &old(MergeKind::Update)?)
-                    .await?;
-                frame
-                    .check_new_rows(table, PolicyCommand::Update, &new(MergeKind::Update)?)
-                    .await?;
-                frame
-                    .check_new_rows(table, PolicyCommand::Insert, &new(MergeKind::Insert)?)
-                    .await?;
-            }
-            writer.note_deleted(table, &old(MergeKind::Delete)?).await?;
-            writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?).await?;
-            writer.note_inserted(table, &new(MergeKind::Insert)?).await?;
-        } else {
-            let changes = writer.changes_of(table);
-            changes.deleted += is(&[MergeKind::Delete]).true_count() as u64;
-            changes.updated += is(&[MergeKind::Update]).true_count() as u64;
-            changes.inserted += is(&[MergeKind::Insert]).true_count() as u64;
-        }
-        replacement.add_old(gone.project(&columns)?).await?;
-        replacement.add_new(added).await?;
-    }
-    replacement.write(writer, true).await
 }
 
 /// Adds columns to rows.

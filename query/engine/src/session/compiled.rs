@@ -1,4 +1,4 @@
-//! Compiled writes: INSERT statements and the rules of tables, bound once and shared by all sessions of an access node.
+//! Compiled writes: INSERT statements and the parts of tables, as the [statement cache](super::statement_cache) keeps them.
 //!
 //! ```text
 //! text ─scan─▶ ListedInsert ─┬─ values ───────────────────────────────────┬─▶ columns of the new rows
@@ -12,11 +12,8 @@ mod cell_values;
 mod compiled_insert;
 mod key_programs;
 mod listed_insert;
-mod name_context;
+pub(crate) mod rows_query;
 mod table_rules;
-pub(crate) mod trigger_value;
-
-use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
@@ -25,8 +22,7 @@ use hypertide_planner::{
     reusable_query::in_batches,
     row_program::{RowProgram, StartedProgram},
 };
-use hypertide_proto::ids::TableId;
-use hypertide_runtime::{Error, generation_cache::GenerationCache};
+use hypertide_runtime::Error;
 
 pub(crate) use self::{
     cell_values::EvaluatedCells,
@@ -35,26 +31,8 @@ pub(crate) use self::{
     listed_insert::{InsertTemplate, ListedInsert},
     table_rules::RuleKind,
 };
-use self::{
-    name_context::NameContext, table_rules::CompiledRules, trigger_value::CompiledCondition,
-};
 use super::Frame;
 use crate::Session;
-
-/// The compiled parts of tables.
-#[derive(Debug, Default)]
-pub struct CompiledWrites {
-    /// Rules by their table, their kind and the text of a style.
-    rules: GenerationCache<(TableId, RuleKind, String), Arc<CompiledRules>>,
-    /// Conditions of triggers by their table, their name and the text of a style.
-    conditions: GenerationCache<(TableId, String, String), Arc<CompiledCondition>>,
-    /// Keys by their table and the text of a style.
-    keys: GenerationCache<(TableId, String), Arc<KeyPrograms>>,
-    /// The lookups by these keys, likewise.
-    pub(crate) lookups: GenerationCache<(TableId, String), Arc<KeyLookups>>,
-    /// The lookups of only the referenced columns of a parent, by their stored names.
-    pub(crate) parent_lookups: GenerationCache<(TableId, Vec<String>), Arc<KeyLookups>>,
-}
 
 impl Session {
     /// Returns the facts of the running statement, which has these parameters.

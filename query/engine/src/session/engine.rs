@@ -40,7 +40,6 @@ use hypertide_write::{
 };
 
 use super::{
-    compiled::CompiledWrites,
     database::{ScopedCatalog, ScopedImages},
     definition_versions::DefinitionVersions,
     exported_snapshots::ExportedSnapshots,
@@ -93,8 +92,6 @@ pub struct Engine {
     pub statements: Arc<StatementCache>,
     /// A bit for each of the last eight read barriers of cached queries, set if it found the local catalog outdated.
     pub outdated_barriers: Arc<AtomicU8>,
-    /// Rules and keys of tables that need no plan.
-    pub compiled: Arc<CompiledWrites>,
     /// The definitions with which the entries of caches were bound.
     pub definition_versions: Arc<DefinitionVersions>,
     /// Data nodes that failed recently.
@@ -201,7 +198,6 @@ impl Engine {
             planner,
             statements: Arc::default(),
             outdated_barriers: Arc::default(),
-            compiled: Arc::default(),
             suspects,
             outbox: Arc::new(DecisionOutbox::new(latencies.clone())),
             latencies,

@@ -32,7 +32,9 @@ use hypertide_system_catalog::{
 use uuid::Uuid;
 
 use super::{
-    CurrentStatement, routines::plan_link::PlanLink, session_functions::SessionFacts,
+    CurrentStatement,
+    routines::{lock, plan_link::PlanLink},
+    session_functions::SessionFacts,
     statement_cache::function_slots::OpenSlots,
 };
 use crate::{Engine, Session};
@@ -221,12 +223,21 @@ impl Frame {
         *known = new.max(*known);
     }
 
-    /// Warns the client, once for the statement. No cache keeps its bound query, since a hit would skip the warning.
+    /// Warns the client, once for the statement. An entry of the statement cache repeats the warning, and no other cache keeps the query.
     pub(crate) fn warn(&self, message: String) {
-        self.note_catalog_use(CatalogUse::Content);
-        if !self.slots.as_ref().is_some_and(|slots| slots.is_for_cache) {
-            self.facts.waiter.warn_once(message);
+        match self.slots.as_ref().filter(|open| open.is_for_cache) {
+            Some(open) => lock(&open.warnings).push(message),
+            None => {
+                self.note_catalog_use(CatalogUse::Content);
+                self.facts.waiter.warn_once(message);
+            }
         }
+    }
+
+    /// Returns false if its snapshot is older than some DDL.
+    pub(super) fn has_latest_definitions(&self) -> bool {
+        let latest = &self.snapshot.image.catalog;
+        self.snapshot.view.as_ref().is_none_or(|own| own.catalog.has_definitions_of(latest))
     }
 
     /// Returns the types that users have defined.

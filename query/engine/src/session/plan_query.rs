@@ -127,15 +127,20 @@ pub(super) async fn bind_timeless(
     frame: &Frame,
     ast: &Ast,
     parameters: Vec<Option<PgType>>,
+    keeps_barriers: bool,
 ) -> Result<Option<BoundQuery>, Error> {
     query_task::charge_plans(&frame.ctx, ast)?;
     let Ast::Query(query) = ast else { return Ok(None) };
-    let binding = bind(frame, query.clone(), parameters, |query, schema, environment| {
+    let is_for_client = !frame.keeps_sort_keys;
+    let binding = bind(frame, query.clone(), parameters, move |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
+        binder.keeps_barriers = keeps_barriers;
         let mut bound = binder.bind_query(query)?;
         check_columns(bound.output.len())?;
         bound.parameters = binder.parameter_types()?;
-        label_results(&mut bound, schema)?;
+        if is_for_client {
+            label_results(&mut bound, schema)?;
+        }
         name_objects(&mut bound, schema);
         Ok((!binder.reads_clock()).then_some(bound))
     });
@@ -167,10 +172,42 @@ pub(crate) async fn bind_row_rules(
     let table = StoredTable::definition(table);
     let expressions = rules.iter().map(|rule| rule.expression().clone());
     let expressions: Vec<Expr> = expressions.collect();
+    let owned = frame.clone();
     bind(frame, expressions, Vec::new(), move |_, schema, environment| {
-        Ok(Binder::new(schema, environment).bind_row_rules(&table, &rules)?)
+        let mut binder = Binder::new(schema, environment);
+        let bound = binder.bind_row_rules(&table, &rules)?;
+        note_clock(&owned, &binder);
+        Ok(bound)
     })
     .await
+}
+
+/// Binds an expression of a trigger over the columns of NEW, followed by those of OLD: the value for the column at the position
+/// `target`, or else a condition. Also returns its literals, as [`temporal_literals`] does.
+pub(crate) async fn bind_trigger_value(
+    frame: &Frame,
+    table: &Table,
+    value: Expr,
+    target: Option<usize>,
+) -> Result<(Returning, Vec<(Location, String)>), Error> {
+    let (table, mut owned) = (StoredTable::definition(table), frame.clone());
+    // They belong to the routine whose statement fires the trigger.
+    owned.statement.variables = None;
+    bind(&owned.clone(), value, Vec::new(), move |value, schema, environment| {
+        let environment = &binder::Environment { parameters: None, ..*environment };
+        let mut binder = Binder::new(schema, environment);
+        let (bound, literals) = binder.bind_trigger_value(&table, value, target)?;
+        note_clock(&owned, &binder);
+        Ok((bound, literal_texts(literals, owned.zone)?))
+    })
+    .await
+}
+
+/// Keeps a text with a literal such as `'today'` out of the cache.
+fn note_clock(frame: &Frame, binder: &Binder<'_>) {
+    if binder.reads_clock() {
+        frame.note_catalog_use(CatalogUse::Content);
+    }
 }
 
 /// Returns the places of a rule's literals of dates and times, with texts that have the same values in every session.
@@ -290,6 +327,7 @@ pub(super) async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
     + Send
     + 'static,
 ) -> Result<T, Error> {
+    frame.engine.statements.count_binding();
     let owned = frame.clone();
     let work: Work<T> = Box::pin(async move {
         let schema = SessionSchema::load(&owned, &mut syntax).await;
@@ -311,6 +349,7 @@ pub(crate) async fn plan_bound(
     mut query: BoundQuery,
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
+    frame.engine.statements.count_plan();
     let environment = lowering_environment(frame, values);
     let calling = (frame.catalog_use() == CatalogUse::Content).then(|| frame.clone());
     let tables = frame.tables.clone();
@@ -441,25 +480,37 @@ pub(crate) async fn evaluate_arguments(
     types: &[PgType],
     values: &[ScalarValue],
 ) -> Result<Vec<ScalarValue>, Error> {
-    let targets = types.iter().enumerate().map(|(at, pg_type)| binder::Assignment {
-        column: format!("${}", at + 1),
+    let (bound, _) =
+        bind_arguments(frame, arguments.to_vec(), types, frame.declared_parameters()).await?;
+    values_of_row(&plan_bound(frame, bound, values).await?.collect(&frame.ctx).await?)
+}
+
+/// Binds them as a query of one row. Also returns true unless they have a literal such as `'today'`.
+pub(super) async fn bind_arguments(
+    frame: &Frame,
+    arguments: Vec<Expr>,
+    types: &[PgType],
+    parameters: Vec<Option<PgType>>,
+) -> Result<(BoundQuery, bool), Error> {
+    let target = |(pg_type, number): (&PgType, usize)| Assignment {
+        column: format!("${number}"),
         pg_type: *pg_type,
-    });
-    let targets: Vec<_> = targets.collect();
-    let bound = bind(
-        frame,
-        arguments.to_vec(),
-        frame.declared_parameters(),
-        move |row, schema, environment| {
-            let mut bound =
-                Binder::new(schema, environment).bind_row(row, &targets, ValuePlace::Execute)?;
-            label_results(&mut bound, schema)?;
-            Ok(bound)
-        },
-    );
-    let batches = plan_bound(frame, bound.await?, values).await?.collect(&frame.ctx).await?;
+    };
+    let targets: Vec<_> = types.iter().zip(1..).map(target).collect();
+    bind(frame, arguments, parameters, move |row, schema, environment| {
+        let mut binder = Binder::new(schema, environment);
+        let mut bound = binder.bind_row(row, &targets, ValuePlace::Execute)?;
+        bound.parameters = binder.parameter_types()?;
+        label_results(&mut bound, schema)?;
+        Ok((bound, !binder.reads_clock()))
+    })
+    .await
+}
+
+/// Returns the values of a result that has one row.
+pub(crate) fn values_of_row(batches: &[RecordBatch]) -> Result<Vec<ScalarValue>, Error> {
     let value = |column: &ArrayRef| Ok(ScalarValue::try_from_array(column, 0)?);
-    only_row(&batches)?.columns().iter().map(value).collect()
+    only_row(batches)?.columns().iter().map(value).collect()
 }
 
 /// Returns the text of a value; `None` for NULL.

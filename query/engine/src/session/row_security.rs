@@ -1,6 +1,6 @@
 //! Chooses the policies that apply to a role, and tests written rows against them.
 //!
-//! The binder filters the rows that a statement reads. No shortcut for writes takes a table whose policies apply.
+//! The binder filters the rows that a statement reads. No compiled INSERT and no group of changes takes a table whose policies apply.
 
 use arrow::{array::AsArray, record_batch::RecordBatch};
 use hypertide_meta::catalog::{RowPolicy, Table};
@@ -9,19 +9,25 @@ use hypertide_runtime::{Error, access::Rights};
 use hypertide_sql::{
     binder::{
         schema::VisibleRows,
-        statement::{Action, Arbiter, BoundChange, Returning, RowRule},
+        statement::{Action, Arbiter, BoundChange, RowRule},
     },
     parser::{limits::check_expressions, parse_expression, select_of},
 };
 use hypertide_system_catalog::view_query::policy_text::current_condition;
 
-use super::{Frame, plan_query, routines::lock};
+use super::{
+    Frame,
+    compiled::rows_query::RowsQuery,
+    plan_query,
+    routines::lock,
+    statement_cache::table_parts::{LinkedPart, TablePart},
+};
 
 /// Setting that turns the use of a policy into an error.
 pub(super) const ROW_SECURITY: &str = "row_security";
 
 /// The facts about the running change that decide which policies its rows must pass.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PolicyNeeds {
     /// True if it uses values of the table, so that the role must also be able to see its rows.
     reads_rows: bool,
@@ -36,10 +42,24 @@ struct PolicyRequirement<'a> {
 }
 
 /// A version of a row.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum RowAge {
     Existing,
     New,
+}
+
+/// The facts that choose the policies for some written rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PolicyCheck {
+    command: PolicyCommand,
+    age: RowAge,
+    needs: PolicyNeeds,
+}
+
+/// A query with a column for each requirement, and the names of the restrictive ones.
+struct CompiledPolicies {
+    query: RowsQuery,
+    names: Vec<Option<String>>,
 }
 
 impl Frame {
@@ -125,21 +145,29 @@ impl Frame {
         age: RowAge,
         rows: &RecordBatch,
     ) -> Result<(), Error> {
-        if !table.security.is_enabled || self.is_for_constraint || rows.num_rows() == 0 {
+        if !table.security.is_enabled
+            || self.is_for_constraint
+            || rows.num_rows() == 0
+            || self.rights.row_security(table).is_none()
+        {
             return Ok(());
         }
-        let PolicyNeeds { reads_rows, is_merge } = *lock(&self.link.policy_needs);
-        let mut commands = vec![command];
-        commands.extend(
-            (reads_rows && !(is_merge && command == PolicyCommand::Insert))
-                .then_some(PolicyCommand::Select),
-        );
-        let required = self.list_requirements(&self.rights, table, &commands, age)?;
-        let Some(failed) = Box::pin(self.find_unmet(table, required, rows)).await? else {
+        let check = PolicyCheck { command, age, needs: *lock(&self.link.policy_needs) };
+        let compile = |own: Self| async move { own.compile_policies(table, check).await };
+        let linking =
+            self.link_part(table, TablePart::Policies(check), |own| Box::pin(compile(own)));
+        let LinkedPart { value: policies, slots } = Box::pin(linking).await?;
+        let rows = rows.project(&Vec::from_iter(0..table.columns.columns.len()))?;
+        let results = policies.query.run(self, &slots, &rows).await?;
+        let passed = |at| {
+            results.iter().map(|batch| batch.column(at).as_boolean().true_count()).sum::<usize>()
+        };
+        let mut names = policies.names.iter().enumerate();
+        let Some((_, failed)) = names.find(|(at, _)| passed(*at) < rows.num_rows()) else {
             return Ok(());
         };
-        let row = if is_merge && age == RowAge::Existing { "target" } else { "new" };
-        let policy = failed.policy.map_or_else(String::new, |name| format!(" \"{name}\""));
+        let row = if check.needs.is_merge && age == RowAge::Existing { "target" } else { "new" };
+        let policy = failed.as_ref().map_or_else(String::new, |name| format!(" \"{name}\""));
         let clause = if age == RowAge::Existing { " (USING expression)" } else { "" };
         Err(Error::of(
             "42501",
@@ -150,31 +178,20 @@ impl Frame {
         ))
     }
 
-    async fn find_unmet<'a>(
+    async fn compile_policies(
         &self,
         table: &Table,
-        required: Vec<PolicyRequirement<'a>>,
-        rows: &RecordBatch,
-    ) -> Result<Option<PolicyRequirement<'a>>, Error> {
-        if required.is_empty() {
-            return Ok(None);
-        }
-        let rules = required
-            .iter()
-            .map(|own| parse_expression(&own.text).map(RowRule::Policy))
-            .collect::<Result<_, _>>()?;
-        let Returning { rows: input, query } =
-            plan_query::bind_row_rules(&self.for_stored_text(), table, rules).await?;
-        input.set_rows(&[rows.project(&Vec::from_iter(0..table.columns.columns.len()))?])?;
-        let results = plan_query::plan_bound(self, query, &[]).await?.collect(&self.ctx).await?;
-        let passed = |at| {
-            results.iter().map(|batch| batch.column(at).as_boolean().true_count()).sum::<usize>()
-        };
-        Ok(required
-            .into_iter()
-            .enumerate()
-            .find(|(at, _)| passed(*at) < rows.num_rows())
-            .map(|(_, own)| own))
+        PolicyCheck { command, age, needs }: PolicyCheck,
+    ) -> Result<CompiledPolicies, Error> {
+        let must_see = needs.reads_rows && !(needs.is_merge && command == PolicyCommand::Insert);
+        let mut commands = vec![command];
+        commands.extend(must_see.then_some(PolicyCommand::Select));
+        let required = self.list_requirements(&self.rights, table, &commands, age)?;
+        let rules = required.iter().map(|own| parse_expression(&own.text).map(RowRule::Policy));
+        let rules = rules.collect::<Result<_, _>>()?;
+        let bound = plan_query::bind_row_rules(&self.for_stored_text(), table, rules).await?;
+        let names = required.iter().map(|own| own.policy.map(str::to_owned)).collect();
+        Ok(CompiledPolicies { query: RowsQuery::new(self, bound).await?, names })
     }
 
     /// Returns the distinct requirements of the commands; none if the role obeys no policies of the table.

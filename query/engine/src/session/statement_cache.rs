@@ -1,24 +1,30 @@
 //! Statement cache: queries, changes and calls, each compiled once for its [shape](shapes) and shared by all sessions of an access node.
+//! So are the [parts of tables](table_parts) that writers run.
 //!
 //! - An entry is used only while the definitions of the catalog, which include roles and rights, are those that it was bound with. In
 //!   REPEATABLE READ, so must be those of the snapshot.
 //! - An entry holds nothing of a session. Its [functions](function_slots) and [computed tables](table_slots) are slots, which each
-//!   execution fills.
+//!   execution fills. That also gives it the warnings of the binder.
 //! - A query that needs a plan gets it from its [bound form](bound_queries).
-//! - Statements that hold a value of the clock or a warning are bound each time.
+//! - Statements that hold a value of the clock are bound each time.
 //! - The cache reports no error of binding: the statement is then planned from its own syntax tree.
 
 mod admission;
+mod arguments;
 mod bound_queries;
 pub(crate) mod changes;
 pub(crate) mod function_slots;
 pub(super) mod named;
 pub(crate) mod shapes;
+pub(crate) mod table_parts;
 mod table_slots;
 
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use arrow::datatypes::SchemaRef;
@@ -28,15 +34,17 @@ use hypertide_meta::catalog::Catalog;
 use hypertide_planner::{
     cagg::cagg_table::BoundCagg, reusable_query::ReusableQuery, row_program::RowProgram,
 };
-use hypertide_runtime::generation_cache::GenerationCache;
-use hypertide_sql::{binder::tree::BoundQuery, parser::Statement, pg_types::pg_type::PgType};
+use hypertide_runtime::{generation_cache::GenerationCache, metrics};
+use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 use sqlparser::ast::Statement as Ast;
 
 pub(crate) use self::{admission::StatementKind, bound_queries::QuerySource};
 use self::{
+    bound_queries::KeptQuery,
     changes::ChangePool,
     function_slots::FunctionSlots,
     shapes::{StatementKey, StatementShapes},
+    table_parts::{FilledSlots, KeptPart, PartKey},
     table_slots::SlotTable,
 };
 use super::{
@@ -56,6 +64,22 @@ pub struct StatementCache {
     pub(super) entries: GenerationCache<StatementKey, Arc<CachedStatement>, GENERATION_STATEMENTS>,
     /// Hashes of the shapes that have run without an entry, each with that of its last variant. They displace no entry.
     sightings: GenerationCache<u64, u64, GENERATION_SIGHTINGS>,
+    parts: GenerationCache<PartKey, Arc<CachedStatement>, GENERATION_STATEMENTS>,
+    /// Numbers of the texts that were bound, and of the queries that were planned.
+    pub(crate) bindings: AtomicU64,
+    pub(crate) plans: AtomicU64,
+}
+
+impl StatementCache {
+    pub(super) fn count_binding(&self) {
+        self.bindings.fetch_add(1, Ordering::Relaxed);
+        metrics::compile_step("bind");
+    }
+
+    pub(super) fn count_plan(&self) {
+        self.plans.fetch_add(1, Ordering::Relaxed);
+        metrics::compile_step("plan");
+    }
 }
 
 /// The outcome of compiling a shape.
@@ -68,11 +92,12 @@ pub(crate) struct CachedStatement {
     parameters: Vec<PgType>,
     functions: FunctionSlots,
     tables: Vec<SlotTable>,
+    warnings: Vec<String>,
     /// The columns of its result, once it was described.
     pub(crate) columns: OnceLock<Option<SchemaRef>>,
     pub(crate) form: StatementForm,
     /// A query, for the executions that its form leaves to a plan.
-    bound: Option<BoundQuery>,
+    bound: Option<KeptQuery>,
     /// The continuous aggregates that may answer it, once it was planned.
     pub(crate) caggs: OnceLock<Vec<Arc<BoundCagg>>>,
 }
@@ -88,6 +113,7 @@ pub(crate) enum StatementForm {
     Change(ChangePool),
     /// An INSERT of any number of listed rows; `None` if it runs like other changes.
     Listed(Arc<InsertTemplate>, Option<Arc<CompiledInsert>>),
+    Part(Box<KeptPart>),
 }
 
 impl CachedStatement {
@@ -99,6 +125,7 @@ impl CachedStatement {
             parameters: Vec::new(),
             functions: FunctionSlots::default(),
             tables: Vec::new(),
+            warnings: Vec::new(),
             columns: OnceLock::new(),
             form,
             bound: None,
@@ -116,15 +143,33 @@ impl CachedStatement {
         snapshot.view.iter().chain([&snapshot.image]).all(|own| self.is_valid_in(&own.catalog))
     }
 
+    /// Returns true if each execution must be [linked](Self::link).
     pub(crate) const fn has_slots(&self) -> bool {
-        !self.functions.is_empty() || !self.tables.is_empty()
+        !self.functions.is_empty() || !self.tables.is_empty() || self.has_warnings()
+    }
+
+    pub(crate) const fn has_warnings(&self) -> bool {
+        !self.warnings.is_empty()
+    }
+
+    /// Takes the slots and the warnings of all that was bound in a frame for the cache.
+    fn take_slots_of(&mut self, frame: &Frame) {
+        self.functions = frame.take_slots();
+        self.tables = frame.take_slot_tables();
+        self.warnings = frame.take_warnings();
     }
 
     /// Gives a frame its tables and functions, as binding the statement would. Returns false if it must be bound after all.
     pub(crate) async fn link(&self, frame: &mut Frame) -> bool {
-        let Some(tables) = frame.find_slot_tables(&self.tables).await else { return false };
-        frame.tables = tables;
-        self.functions.link(frame)
+        let Some(slots) = self.fill_slots(frame).await else { return false };
+        (frame.functions, frame.tables) = (slots.functions, slots.tables);
+        true
+    }
+
+    async fn fill_slots(&self, frame: &Frame) -> Option<FilledSlots> {
+        let tables = frame.find_slot_tables(&self.tables).await?;
+        self.warnings.iter().for_each(|message| frame.warn(message.clone()));
+        Some(FilledSlots { functions: self.functions.fill(frame)?, tables })
     }
 
     const fn is_compiled(&self) -> bool {
@@ -187,7 +232,6 @@ impl Session {
         let shapes = StatementShapes::of(self, prepared, query)?;
         // The plan meets an error of the frame again, unless it finds a newer catalog.
         let frame = self.frame_of(Snapshot::newest_of(self.engine.catalog.image())).ok()?;
-        shapes.admit(&frame, StatementKind::Query(values)).await;
-        Some(shapes.find_runnable(&frame.snapshot.image.catalog, |own| own.bound.is_some())?.1)
+        shapes.admit_query(&frame, values).await
     }
 }

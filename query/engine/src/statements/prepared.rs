@@ -127,12 +127,12 @@ pub(crate) fn no_prepared(name: &str) -> Error {
     Error::of("26000", format_args!("prepared statement \"{name}\" does not exist"))
 }
 
-/// Runs EXECUTE. `outer` are the values of its own parameters.
+/// Runs EXECUTE, which is `outer` and has these `values` for its own parameters.
 pub(crate) async fn execute(
     session: &mut Session,
-    name: &ObjectName,
-    arguments: &[Expr],
-    outer: &[ScalarValue],
+    outer: &Prepared,
+    (name, arguments): (&ObjectName, &[Expr]),
+    values: &[ScalarValue],
 ) -> Result<Reply, Error> {
     let name = &table_name(name)?.1;
     let prepared = session.named.get(name).map(Arc::clone).ok_or_else(|| no_prepared(name))?;
@@ -145,11 +145,7 @@ pub(crate) async fn execute(
     }
     let values = match arguments {
         [] => Vec::new(),
-        arguments => {
-            let frame = session.frame().await?;
-            let types = &prepared.parameters;
-            plan_query::evaluate_arguments(&frame, arguments, types, outer).await?
-        }
+        _ => session.compute_arguments(outer, (arguments, &prepared.parameters), values).await?,
     };
     let reply = Box::pin(run::run(session, &prepared, values)).await?;
     if let Reply::Rows { schema, .. } = &reply

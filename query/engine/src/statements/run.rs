@@ -88,7 +88,8 @@ pub(crate) async fn run(
         Statement::RollbackTo(name) => Box::pin(transaction::rollback_to(session, name)).await?,
         Statement::Prepare(prepare) => Box::pin(prepared::prepare(session, prepare, sql)).await?,
         Statement::Execute(name, arguments) => {
-            return Box::pin(prepared::execute(session, name, arguments, &values)).await;
+            return Box::pin(prepared::execute(session, prepared, (name, arguments), &values))
+                .await;
         }
         Statement::Deallocate(Some(name)) => prepared::deallocate(session, name)?,
         Statement::Deallocate(None) => session.named.clear(),

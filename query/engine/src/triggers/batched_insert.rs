@@ -21,7 +21,7 @@ use hypertide_system_catalog::{
 };
 use sqlparser::tokenizer::{Span, Token};
 
-use super::prepared_trigger::CALLED_WORDS;
+use super::compiled_trigger::CALLED_WORDS;
 use crate::session::{resolve_table::find_named, routine_code::RoutineCode};
 
 /// Name under which the statement reads the changed rows.

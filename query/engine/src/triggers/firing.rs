@@ -220,7 +220,7 @@ impl TriggerFiring<'_> {
     pub(crate) fn uses_table(&self) -> bool {
         self.triggers.is_changed_by_trigger
             || self.triggers.stages.as_ref().is_some_and(|(stages, _)| stages.uses_table)
-            || self.triggers.chosen().any(|one| one.uses_table && one.clauses.is_for_row)
+            || self.triggers.chosen().any(|one| one.uses_table() && one.clauses.is_for_row)
     }
 
     /// Returns true if a trigger fires before each row of an event.

@@ -3,53 +3,31 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{ArrayRef, AsArray, BooleanArray, RecordBatch},
-    compute::{cast, interleave},
+    array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
+    compute::{cast, concat, interleave},
     datatypes::DataType,
 };
-use hypertide_meta::catalog::{Routine, Table, Trigger};
-use hypertide_planner::catalog_function::state_use::SharedState;
+use hypertide_meta::catalog::{Table, Trigger};
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
 use hypertide_runtime::Error;
-use hypertide_sql::parser::plpgsql::new_assignments;
 use hypertide_system_catalog::pg_catalog::oid;
 use hypertide_write::writer::Writer;
-use sqlparser::{
-    dialect::PostgreSqlDialect,
-    tokenizer::{Token, Tokenizer},
-};
 
 use super::{
     RowVersions,
     batched_insert::{BatchedInsert, ROWS},
+    compiled_trigger::CompiledTrigger,
     writer_loan::WriterLoan,
 };
 use crate::{
     Session,
     dml::row_rules::warn_of_replaced_values,
-    routines::{TriggerFacts, effects::name_reach},
+    routines::TriggerFacts,
     session::{
-        Frame, compiled::trigger_value::TriggerValue, plan_query::in_column_type,
-        routine_code::RoutineCode, routines::transition_table::transition_table,
+        Frame, compiled::rows_query::RowsQuery, plan_query::in_column_type,
+        routines::transition_table::transition_table, statement_cache::table_parts::LinkedPart,
     },
 };
-
-/// Words with which an assigned value may depend on other rows, or on the call of the trigger.
-pub(super) const CALLED_WORDS: [&str; 9] = [
-    "select",
-    "table",
-    "values",
-    "currval",
-    "lastval",
-    "setval",
-    "set_config",
-    "pg_notify",
-    "pg_trigger_depth",
-];
-
-/// Words and operators after which the subscripts of an array do not matter, or are those of `TG_ARGV`.
-const WHOLE_ARRAY_WORDS: &str = "- ?| ?& #> #>> @> <@ && all any array array_length array_lower \
-    array_to_string array_upper cardinality to_json to_jsonb unnest variadic";
 
 /// A trigger for one event.
 #[derive(Debug)]
@@ -57,12 +35,7 @@ pub(super) struct PreparedTrigger {
     pub(super) event: TriggerEvent,
     pub(super) clauses: TriggerClauses,
     pub(super) facts: TriggerFacts,
-    code: Arc<RoutineCode>,
-    condition: Option<Arc<TriggerValue>>,
-    /// Positions of columns with their values, if the function does nothing but assign these to NEW.
-    assignments: Option<Vec<(usize, TriggerValue)>>,
-    /// True for a BEFORE trigger that may read or write its own table.
-    pub(super) uses_table: bool,
+    compiled: LinkedPart<CompiledTrigger>,
 }
 
 impl PreparedTrigger {
@@ -72,18 +45,8 @@ impl PreparedTrigger {
         trigger: &Trigger,
         event: TriggerEvent,
     ) -> Result<Self, Error> {
-        let catalog = &frame.snapshot.image.catalog;
         let clauses = trigger.rule.clauses.clone();
-        let function = catalog.routine(trigger.rule.function);
-        let function = function.ok_or(hypertide_meta::catalog::Reject::StaleSchema(table.id))?;
-        if !clauses.arguments.is_empty() && copies_arguments(&function.definition.body) {
-            frame.warn(format!("function {} uses TG_ARGV as a whole array, whose subscripts then begin at 1 instead of 0; write TG_ARGV[0:]", function.header.name));
-        }
-        let condition = TriggerValue::of_condition(frame, table, trigger).await?;
-        let mut assignments = None;
-        if clauses.is_before && clauses.is_for_row && event != TriggerEvent::Delete {
-            assignments = bind_assignments(frame, table, function).await;
-        }
+        let compiled = CompiledTrigger::link(frame, table, trigger, event).await?;
         let facts = TriggerFacts {
             name: trigger.name.clone(),
             when: clauses.timing(),
@@ -95,16 +58,29 @@ impl PreparedTrigger {
             transition_tables: Vec::new(),
             role: None,
         };
-        let uses_table = clauses.is_before
-            && assignments.is_none()
-            && name_reach::may_use(catalog, function, table.id);
-        let code = Arc::new(RoutineCode::of_routine(frame, function)?);
-        Ok(Self { event, clauses, facts, code, condition, assignments, uses_table })
+        Ok(Self { event, clauses, facts, compiled })
     }
 
     /// Returns true if the trigger needs the interpreter, and so the session.
-    pub(super) const fn is_called(&self) -> bool {
-        self.assignments.is_none()
+    pub(super) fn is_called(&self) -> bool {
+        self.compiled.value.assignments.is_none()
+    }
+
+    /// Returns true for a BEFORE trigger that may read or write its own table.
+    pub(super) fn uses_table(&self) -> bool {
+        self.compiled.value.uses_table
+    }
+
+    /// Computes one of its expressions for at least one row.
+    async fn evaluate(
+        &self,
+        frame: &Frame,
+        value: &RowsQuery,
+        rows: &RowVersions,
+    ) -> Result<ArrayRef, Error> {
+        let results = value.run(frame, &self.compiled.slots, &rows.side_by_side(&[])?).await?;
+        let arrays: Vec<&dyn Array> = results.iter().map(|rows| rows.column(0).as_ref()).collect();
+        Ok(concat(&arrays)?)
     }
 
     /// Tests WHEN for at least one row. The result has no NULL.
@@ -113,15 +89,18 @@ impl PreparedTrigger {
         frame: &Frame,
         rows: &RowVersions,
     ) -> Result<BooleanArray, Error> {
-        let Some(condition) = &self.condition else { return Ok(vec![true; rows.count()].into()) };
-        let results = Box::pin(condition.evaluate(frame, rows.side_by_side(&[])?)).await?;
+        let Some(condition) = &self.compiled.value.condition else {
+            return Ok(vec![true; rows.count()].into());
+        };
+        let results = Box::pin(self.evaluate(frame, condition, rows)).await?;
         let results = cast(&results, &DataType::Boolean)?;
         Ok(results.as_boolean().iter().map(|result| Some(result == Some(true))).collect())
     }
 
     /// Runs the assignments of the function for all rows that pass WHEN.
     pub(super) async fn assign(&self, frame: &Frame, rows: &mut RowVersions) -> Result<(), Error> {
-        let assignments = self.assignments.as_ref().expect("the trigger needs no call");
+        let CompiledTrigger { code, assignments, .. } = &*self.compiled.value;
+        let assignments = assignments.as_ref().expect("the trigger needs no call");
         let passed = self.test(frame, rows).await?;
         let mut chosen = rows.filter(&passed)?;
         if chosen.count() == 0 {
@@ -130,11 +109,10 @@ impl PreparedTrigger {
         for (at, value) in assignments {
             let column =
                 self.facts.table.columns.columns.get(*at).expect("it is a column's position");
-            let values = value.evaluate(frame, chosen.side_by_side(&[])?).await;
+            let values = self.evaluate(frame, value, &chosen).await;
             let values = values.and_then(|values| in_column_type(&values, column, frame.zone));
             let values = values.map_err(|mut error| {
-                error.context =
-                    Some(format!("PL/pgSQL function {} at assignment", self.code.signature));
+                error.context = Some(format!("PL/pgSQL function {} at assignment", code.signature));
                 error
             })?;
             rows.new =
@@ -157,7 +135,8 @@ impl PreparedTrigger {
         rows: &RowVersions,
     ) -> Result<bool, Error> {
         let (image, source) = (session.engine.catalog.image(), (&*self.facts.table, self.event));
-        let Some(insert) = BatchedInsert::new(&self.code, source, &image, &session.search_path())
+        let Some(insert) =
+            BatchedInsert::new(&self.compiled.value.code, source, &image, &session.search_path())
         else {
             return Ok(false);
         };
@@ -182,10 +161,12 @@ impl PreparedTrigger {
         let loan = WriterLoan::new(session, writer).await?;
         let old = row.and_then(RowVersions::old_rows);
         let new = row.and_then(RowVersions::new_rows);
-        let result = Box::pin(loan.session.call_trigger(&self.code, &self.facts, old, new)).await?;
+        let result =
+            Box::pin(loan.session.call_trigger(&self.compiled.value.code, &self.facts, old, new))
+                .await?;
         let table = &self.facts.table;
         let image = loan.session.engine.catalog.image();
-        if self.uses_table
+        if self.uses_table()
             && image
                 .catalog
                 .table(table.id)
@@ -199,51 +180,6 @@ impl PreparedTrigger {
         }
         Ok(result)
     }
-}
-
-/// Binds the body of a function that only assigns to NEW. Returns `None` if it needs the interpreter, which also reports the
-/// errors of binding, and knows variables such as `TG_OP`.
-async fn bind_assignments(
-    frame: &Frame,
-    table: &Table,
-    function: &Routine,
-) -> Option<Vec<(usize, TriggerValue)>> {
-    let attributes = &function.definition.attributes;
-    if attributes.is_security_definer || !attributes.settings.is_empty() {
-        return None;
-    }
-    let assignments = new_assignments(&function.definition.body)?;
-    let catalog = &frame.snapshot.image.catalog;
-    let needs_call = |name: &String| {
-        CALLED_WORDS.contains(&name.as_str()) || catalog.routines_named(name).next().is_some()
-    };
-    if name_reach::names_in(&function.definition.body)?.iter().any(needs_call) {
-        return None;
-    }
-    // Two calls for one sequence take its values in turns.
-    let used = name_reach::use_of_expression(catalog, &function.definition.body);
-    let sequences = used.reads.iter().filter(|own| matches!(own, SharedState::Sequence(_))).count();
-    if function.definition.body.to_lowercase().matches("nextval").count() > sequences.max(1) {
-        return None;
-    }
-    let mut bound = Vec::with_capacity(assignments.len());
-    for (column, value) in assignments {
-        let at = table.columns.position(&column)?;
-        bound.push((at, TriggerValue::bind(frame, table, value, Some(at)).await.ok()?));
-    }
-    Some(bound)
-}
-
-/// Returns true if a body passes on `TG_ARGV` in a way that loses its lower bound.
-fn copies_arguments(body: &str) -> bool {
-    let tokens = Tokenizer::new(&PostgreSqlDialect {}, body).tokenize().into_iter().flatten();
-    let tokens = tokens.filter(|token| !matches!(token, Token::Whitespace(_) | Token::LParen));
-    let words: Vec<String> = tokens.map(|token| token.to_string().to_lowercase()).collect();
-    words.windows(3).any(|near| {
-        matches!(near, [before, name, after] if name == "tg_argv"
-            && !["[", "is"].contains(&after.as_str())
-            && !WHOLE_ARRAY_WORDS.split(' ').any(|word| word == before.as_str()))
-    })
 }
 
 fn with_column(rows: &RecordBatch, at: usize, values: ArrayRef) -> Result<RecordBatch, Error> {

@@ -1,10 +1,12 @@
 //! The tests of one lookup: those that all its rows pass, and the branches of at most one OR.
 
+use std::collections::BTreeSet;
+
 use datafusion::{common::ScalarValue, logical_expr::Expr};
 use hypertide_distributed::lookup::WantedRows;
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::tree::{Scalar, ScalarKind},
+    binder::tree::{ColumnId, Scalar, ScalarKind},
     pg_types::pg_type::PgType,
 };
 
@@ -19,6 +21,12 @@ use crate::implied_tests::OrBranches;
 pub(super) struct LookupTests {
     pub(super) common: Vec<KeyTest>,
     pub(super) branched: Option<BranchedTests>,
+    /// Number of conditions that are [joined](TestCoverage::Joined).
+    pub(super) joined: usize,
+    /// Number of conditions that read only its table, and that the tests do not replace.
+    pub(super) untested: usize,
+    /// The columns of its table that the query reads.
+    pub(super) columns: BTreeSet<ColumnId>,
 }
 
 /// The tests of an OR.

@@ -257,7 +257,9 @@ impl JoinSource {
             Self::Stored(lookup, tests) => {
                 let mut wanted = tests.evaluate(earlier, run).await?;
                 wanted.first = if earlier.count == 0 { Some(0) } else { first };
-                Box::pin(lookup.fetch(wanted, lookup.is_source, run.context()?)).await?.into()
+                // The lists of several keys also find the rows that mix the values of two earlier ones.
+                let is_source = lookup.is_source && (tests.joined < 2 || earlier.count < 2);
+                Box::pin(lookup.fetch(wanted, is_source, run.context()?)).await?.into()
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");

@@ -170,6 +170,8 @@ pub struct Binder<'a> {
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     /// True if a literal was read whose value may depend on the clock.
     reads_clock: Cell<bool>,
+    /// True if the caller [relaxes](tree::BoundQuery::relax_barriers) the security barriers.
+    pub keeps_barriers: bool,
     /// The base types that values have got where PostgreSQL keeps their domains; for arrays, those of the elements.
     lost_domains: RefCell<BTreeSet<u32>>,
     routines: routine::RoutineState,
@@ -209,6 +211,7 @@ impl<'a> Binder<'a> {
             is_in_stored_text: false,
             enclosing_view: None,
             temporal_literals: None,
+            keeps_barriers: false,
             reads_clock: Cell::new(false),
             lost_domains: RefCell::default(),
             routines: routine::RoutineState::default(),

@@ -75,7 +75,7 @@ impl Fault {
 }
 
 /// Order in which the numbers of a date such as `01/02/03` are read. A first number of three or more digits is always the year.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DateOrder {
     /// Month, day, year.
     #[default]

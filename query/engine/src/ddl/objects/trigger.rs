@@ -32,7 +32,7 @@ use crate::{
     ddl::{drop::note_cascade, find_or_skip},
     session::{
         Frame,
-        compiled::trigger_value::TriggerValue,
+        plan_query::bind_trigger_value,
         resolve_table::{find_relation, refuse_store},
     },
 };
@@ -286,7 +286,7 @@ async fn store_condition(
     let parsed = parse_expression(&text).ok().filter(|parsed| parsed == value);
     let parsed =
         parsed.ok_or_else(|| Error::unsupported(format_args!("storing the expression {text}")))?;
-    replace_literals(&mut text, &TriggerValue::bind(frame, table, parsed, None).await?.literals)?;
+    replace_literals(&mut text, &bind_trigger_value(frame, table, parsed, None).await?.1)?;
     frame.user_types().qualify_expression(&mut text)?;
     let mut columns = Vec::new();
     for (row, name) in row_references(value) {

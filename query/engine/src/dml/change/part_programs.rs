@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hypertide_meta::catalog::Table;
 use hypertide_planner::{compiled_expression::CompiledQuery, row_program::RowProgram};
 use hypertide_sql::{
     binder::{
@@ -15,8 +16,10 @@ use super::{row_by_row::compute_in_column_order, table_of};
 use crate::{
     dml::update_delete::{matched_rows::columns_to_delete_by, point_program, row_search},
     session::{
-        Frame, compiled::reads_running_clock, resolve_table::find_lockable,
-        statement_cache::changes::PartPrograms,
+        Frame,
+        compiled::reads_running_clock,
+        resolve_table::find_lockable,
+        statement_cache::changes::{PartPrograms, RowSearch, UpdateForm},
     },
 };
 
@@ -67,23 +70,42 @@ fn compile_change(
         Action::Update(rows) | Action::Delete(rows) => {
             let query = rows.rows(&columns);
             let mut source = compile(frame, &query, parameters);
-            search = row_search::compile(frame, &table, (&query.relation, &[]), source.as_mut())
+            search = search_of(frame, &table, &query, source.as_mut())
                 .filter(|_| !rows.counts_identical);
             reads_only_matches = !row_search::may_read_rows(frame, &table, change, &query.relation);
             source
         }
-        Action::Merge(merged) => compile(frame, &merged.query, parameters),
+        Action::Merge(merged) => {
+            let mut source = compile(frame, &merged.query, parameters);
+            search = search_of(frame, &table, &merged.query, source.as_mut());
+            source
+        }
     };
     Some(PartPrograms {
         source,
         columns,
-        update: update
-            .and_then(|own| CompiledQuery::new(&own.query, frame.text_style(), &frame.ctx).ok()?)
-            .map(Arc::new),
+        update: update.and_then(|own| compile_update(frame, &own.query, parameters)),
         returning: change.returning.as_ref().and_then(|own| compile(frame, &own.query, parameters)),
         point: point_program::compile(frame, &table, change).map(Arc::new),
         reads_only_matches,
         search,
+    })
+}
+
+/// Compiles the search for the rows of a query whose first column is one of the table.
+fn search_of(
+    frame: &Frame,
+    table: &Table,
+    query: &BoundQuery,
+    program: Option<&mut RowProgram>,
+) -> Option<Arc<RowSearch>> {
+    row_search::compile(frame, (table, query.output.first()?.id), (&query.relation, &[]), program)
+}
+
+fn compile_update(frame: &Frame, query: &BoundQuery, parameters: &[PgType]) -> Option<UpdateForm> {
+    Some(match CompiledQuery::new(query, frame.text_style(), &frame.ctx).ok()? {
+        Some(direct) => UpdateForm::Direct(Arc::new(direct)),
+        None => UpdateForm::Program(Arc::new(compile(frame, query, parameters)?)),
     })
 }
 
@@ -103,13 +125,15 @@ fn compile_lock(frame: &Frame, query: &LockingQuery, parameters: &[PgType]) -> P
     let mut programs = PartPrograms { source, ..PartPrograms::default() };
     if let ([locked], Relation::Limit(limit)) = (query.tables.as_slice(), &candidates.relation)
         && let Ok(table) = find_lockable(frame, &locked.table)
+        && let Some((scan, _)) = row_search::filtered_scan(&limit.input)
+        && let Some((column, _)) = scan.columns.first()
     {
         programs.reads_only_matches = ![&candidates, &query.counts]
             .iter()
             .any(|own| row_search::has_reading_expression(&own.relation));
         programs.search = row_search::compile(
             frame,
-            &table,
+            (&table, *column),
             (&limit.input, &limit.order),
             programs.source.as_mut(),
         );

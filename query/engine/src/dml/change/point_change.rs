@@ -150,6 +150,7 @@ impl ChosenRows {
             .borrow_change(frame, compile_parts)
             .await?;
         let table = match compiled.bound.parts().collect::<Vec<_>>().as_slice() {
+            _ if hit.entry.has_warnings() => None,
             [Part::Change(change)] if check_rights(frame, change).is_ok() => {
                 table_of(frame, change).ok()
             }

@@ -26,6 +26,7 @@ use crate::{
             key_queries::{KeyStatement, find_referencing},
             violation::{FOREIGN_KEY_VIOLATION, concurrent_change, violation},
         },
+        statement_cache::shapes::StatementShapes,
     },
 };
 
@@ -263,7 +264,7 @@ async fn run_nested(
     nested.rights =
         frame.as_owner_of(Relation::Table(statement.table)).without_forced_policies().rights;
     let (mut compiled, hit) = borrow_or_bind(
-        statement.shapes_of(&nested, sql, &tree),
+        StatementShapes::of_constraint(&nested, sql, &tree),
         &mut nested,
         &tree,
         &statement.values,

@@ -19,12 +19,15 @@ use hypertide_write::{refusal_backoff::WriteAssumption, writer::Writer};
 use super::{
     Keyed, Policy, conflicts, key_holders::may_have_new_key, plain, sets_key, table_keys::TableKeys,
 };
-use crate::dml::{
-    change::TableChange,
-    update_delete::{
-        point_program::has_one_form,
-        taken_row::{KeyedChunk, RowTaking},
+use crate::{
+    dml::{
+        change::TableChange,
+        update_delete::{
+            point_program::has_one_form,
+            taken_row::{KeyedChunk, RowTaking},
+        },
     },
+    session::statement_cache::changes::UpdateForm,
 };
 
 impl Keyed<'_> {
@@ -43,10 +46,14 @@ impl Keyed<'_> {
         let mut columns = positions.iter().filter_map(|at| table.columns.columns.get(*at));
         let assigns_key = sets_key(table, &update.clause.assigned);
         let has_condition = has_condition(&update.clause);
+        let direct = match &update.compiled {
+            Some(UpdateForm::Direct(query)) => Some(query),
+            Some(UpdateForm::Program(_)) | None => None,
+        };
         if !writer.is_in_block()
             || needs_old_rows
             || (has_condition && update.clause.query.relation.any(&mut is_volatile_call))
-            || (has_condition && update.compiled.is_none())
+            || (has_condition && direct.is_none())
             || !(1..=OPTIMISTIC_ROWS_MAX).contains(&rows.num_rows())
             || self.bulk.is_some()
             || may_have_new_key(frame, table)
@@ -71,7 +78,7 @@ impl Keyed<'_> {
                 |value: &Option<_>| present.get(value).copied().filter(|_| value.is_some());
             let partners: Vec<u32> = wanted.iter().map(partner).collect::<Option<_>>()?;
             let old = take_record_batch(&found, &UInt32Array::from(partners)).ok()?;
-            let Some(query) = update.compiled.as_ref().filter(|_| has_condition) else {
+            let Some(query) = direct.filter(|_| has_condition) else {
                 return Some(old);
             };
             let passed = query

@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::session::{
     Frame,
     compiled::{KeyLookups, KeyProgram, KeyPrograms},
+    statement_cache::table_parts::TablePart,
 };
 
 /// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
@@ -101,11 +102,8 @@ impl<'a> TableKeys<'a> {
         {
             return None;
         }
-        let cache = &frame.engine.compiled.lookups;
-        let name = (table.id, frame.text_style().to_string());
-        if let Some(known) = cache.get(&name).filter(|known| known.table == **table)
-            && known.programs.as_ref().is_none_or(|own| Arc::ptr_eq(own, programs))
-        {
+        let place = frame.place_of_part(table, TablePart::KeyLookups);
+        if let Some(known) = place.find() {
             return Some(known);
         }
         let none = RecordBatch::new_empty(table.columns.to_arrow());
@@ -121,11 +119,7 @@ impl<'a> TableKeys<'a> {
             let keys = elements.map(|(element, pg_type)| comparable(element, pg_type).ok());
             TableLookup::of_rows(table, &keys.collect::<Option<Vec<_>>>()?, &frame.ctx)
         };
-        let by_key = table.columns.keys.iter().map(lookup).collect();
-        let programs = (!programs.all.is_empty()).then(|| Arc::clone(programs));
-        let lookups = Arc::new(KeyLookups { table: Table::clone(table), programs, by_key });
-        cache.insert(name, Arc::clone(&lookups));
-        Some(lookups)
+        Some(place.keep(KeyLookups { by_key: table.columns.keys.iter().map(lookup).collect() }))
     }
 
     /// Encodes the values of a key.

@@ -52,7 +52,7 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         unique_keys: _,
         foreign_keys: _,
     } = WriteNeeds::of(table);
-    if matching.counts_identical || (policies && frame.rights.row_security(table).is_some()) {
+    if matching.counts_identical {
         return None;
     }
     let events = PlannedEvents::of(&change.action);
@@ -61,8 +61,9 @@ pub(crate) fn compile(frame: &Frame, table: &Table, change: &BoundChange) -> Opt
         |value| CompiledExpression::new(value, None, frame.text_style(), &frame.ctx).ok()?;
     let key = named_key(table, &query.relation)?.into_iter().map(compile_value);
     let key = key.collect::<Option<_>>()?;
+    let has_rules = row_rules || (policies && frame.rights.row_security(table).is_some());
     let is_plain =
-        change.returning.is_none() && !row_rules && !concerns_keys && !events.may_fire(table);
+        change.returning.is_none() && !has_rules && !concerns_keys && !events.may_fire(table);
     Some(PointProgram {
         key,
         plain_query: is_plain
@@ -81,7 +82,7 @@ pub(super) fn named_key<'a>(table: &Table, relation: &'a Relation) -> Option<Vec
     }
     let values = positions.iter().map(|at| {
         let (column, _) = scan.columns.iter().find(|(_, own)| own == at)?;
-        fixed_value(conditions, *column)
+        conditions.iter().find_map(|own| fixed_value(std::slice::from_ref(own), *column))
     });
     values.collect()
 }

@@ -56,7 +56,7 @@ impl<'a> RowReplacement<'a> {
     pub(super) async fn add_new(&mut self, rows: RecordBatch) -> Result<(), Error> {
         match self.bulk.as_deref_mut() {
             Some(bulk) => Box::pin(bulk.add_new(rows)).await?,
-            None => self.new.push(rows),
+            None => self.new.extend((rows.num_rows() > 0).then_some(rows)),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::datasource::source_as_provider;
 use hypertide_distributed::lookup::keyed_rows::ColumnOrder;
-use hypertide_meta::catalog::{Catalog, Table};
+use hypertide_meta::catalog::{Catalog, RowPolicy, Table};
 use hypertide_planner::{
     catalog_function::slot::is_routine_call, row_condition::CompiledCondition,
     row_program::RowProgram,
@@ -12,9 +12,11 @@ use hypertide_planner::{
 use hypertide_sql::binder::{
     RowsTable,
     statement::BoundChange,
-    tree::{Relation, Scalar, ScalarKind, SortKey, TableScan},
+    tree::{ColumnId, Relation, Scalar, ScalarKind, SortKey, TableScan},
 };
-use hypertide_system_catalog::user_types::types_of_table;
+use hypertide_system_catalog::{
+    user_types::types_of_table, view_query::policy_text::current_condition,
+};
 
 use super::point_program::{key_positions, named_key};
 use crate::{
@@ -23,22 +25,21 @@ use crate::{
     triggers::PlannedEvents,
 };
 
-/// Compiles the search for the rows of a relation, which a program computes; `None` unless a replica can find them by itself.
+/// Compiles the search for the rows of a table that have a column, in a relation that a program computes; `None` unless a replica can
+/// find them by itself.
 pub(crate) fn compile(
     frame: &Frame,
-    table: &Table,
+    (table, column): (&Table, ColumnId),
     (relation, order): (&Relation, &[SortKey]),
     program: Option<&mut RowProgram>,
 ) -> Option<Arc<RowSearch>> {
-    let (scan, conditions) = filtered_scan(relation)?;
-    let is_exact = program?.mark_source()?;
-    if key_positions(table).is_empty()
-        || table.hypertable().is_some()
-        || frame.rights.row_security(table).is_some()
-    {
+    let is_exact = program?.mark_source(column)?;
+    if key_positions(table).is_empty() || table.hypertable().is_some() {
         return None;
     }
-    let condition = CompiledCondition::new(conditions, scan, frame.text_style(), &frame.ctx);
+    let condition = tested_scan(relation, column).and_then(|(scan, conditions)| {
+        CompiledCondition::new(&conditions, scan, frame.text_style(), &frame.ctx)
+    });
     let order = order.iter().map(|&SortKey { ref expression, descending, nulls_first }| {
         let column = table.columns.column(column_name(relation, expression)?)?.clone();
         Some(ColumnOrder { column, descending, nulls_first })
@@ -48,15 +49,36 @@ pub(crate) fn compile(
         .then(|| Arc::new(RowSearch { condition, is_exact, names_key, order: order.collect() }))
 }
 
+/// Returns the scan that has a column, and the conditions that read nothing else.
+fn tested_scan(relation: &Relation, column: ColumnId) -> Option<(&TableScan, Vec<&Scalar>)> {
+    let ((scan, mut all), conditions) = match relation {
+        Relation::Table(scan) if scan.columns.iter().any(|(id, _)| *id == column) => {
+            return Some((scan, Vec::new()));
+        }
+        Relation::Map { input, .. } => return tested_scan(input, column),
+        Relation::Filter { input, conditions } => (tested_scan(input, column)?, conditions),
+        Relation::Join(join) => {
+            let side = tested_scan(&join.left, column).or_else(|| tested_scan(&join.right, column));
+            (side?, &join.conditions)
+        }
+        _ => return None,
+    };
+    let columns = scan.columns.iter().map(|(id, _)| *id).collect();
+    let parts = conditions.iter().flat_map(Scalar::conjuncts);
+    all.extend(parts.filter(|own| own.outer_columns().is_subset(&columns)));
+    Some((scan, all))
+}
+
 /// Returns the only table of a relation and its conditions; `None` if anything else chooses its rows.
-pub(super) fn filtered_scan(relation: &Relation) -> Option<(&TableScan, &[Scalar])> {
+pub(crate) fn filtered_scan(relation: &Relation) -> Option<(&TableScan, Vec<&Scalar>)> {
     match relation {
         Relation::Map { input, .. } => filtered_scan(input),
-        Relation::Filter { input, conditions } => match input.as_ref() {
-            Relation::Table(scan) => Some((scan, conditions)),
-            _ => None,
-        },
-        Relation::Table(scan) => Some((scan, &[])),
+        Relation::Filter { input, conditions } if !matches!(**input, Relation::Map { .. }) => {
+            let (scan, mut all) = filtered_scan(input)?;
+            all.extend(conditions);
+            Some((scan, all))
+        }
+        Relation::Table(scan) => Some((scan, Vec::new())),
         _ => None,
     }
 }
@@ -73,7 +95,7 @@ fn column_name<'a>(relation: &'a Relation, expression: &Scalar) -> Option<&'a st
     Some(&scan.table.columns.get(*at)?.name)
 }
 
-/// Returns true if the expressions, rules or triggers of a change may read other rows than those of its `source`.
+/// Returns true if the expressions, joins, rules, policies or triggers of a change may read other rows than those that it changes.
 pub(crate) fn may_read_rows(
     frame: &Frame,
     table: &Table,
@@ -85,6 +107,23 @@ pub(crate) fn may_read_rows(
     returned.into_iter().chain([source]).any(has_reading_expression)
         || PlannedEvents::of(&change.action).may_read(catalog, table)
         || rules_may_read(catalog, table)
+        || count_scans(source) > 1
+        || frame.rights.row_security(table).is_some_and(|security| {
+            let mut conditions = security.policies.values().flat_map(RowPolicy::conditions);
+            conditions.any(|own| may_name_objects(catalog, &current_condition(catalog, table, own)))
+        })
+}
+
+/// Counts the scans of a relation, apart from those of its subqueries.
+fn count_scans(relation: &Relation) -> usize {
+    let mut count = match relation {
+        Relation::Table(_) => 1,
+        // It may hide any number.
+        Relation::Shared { .. } => 2,
+        _ => 0,
+    };
+    relation.each_input(&mut |input| count += count_scans(input));
+    count
 }
 
 /// Returns true if a query reads nothing but the rows of an earlier part of its statement.

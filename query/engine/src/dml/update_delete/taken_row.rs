@@ -7,7 +7,7 @@
 
 use arrow::{
     array::{ArrayRef, BooleanArray, RecordBatch},
-    compute::{concat_batches, filter_record_batch},
+    compute::{concat_batches, filter_record_batch, is_not_null},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
 use hypertide_distributed::lookup::keyed_rows::{
@@ -16,6 +16,7 @@ use hypertide_distributed::lookup::keyed_rows::{
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{ids::ChunkId, schema::Column};
 use hypertide_runtime::Error;
+use hypertide_sql::binder::statement::{MergeKind, MergedRows};
 use hypertide_storage::{PlaceScope, Tombstone, TombstoneRole};
 use hypertide_write::{
     refusal_backoff::WriteAssumption,
@@ -65,44 +66,74 @@ impl Reading<'_> {
         &self,
         writer: &mut Writer,
     ) -> Result<(MatchedStream, Option<ChunkId>), Error> {
-        let change = self.change;
-        let search = change.programs.and_then(|own| own.search.as_deref());
+        let (table, assigned) = (&self.change.table, &self.matching.assigned);
         // With a new key, the statement would hold its rows while it waits for the stronger lock.
-        let keeps_keys = |own: &RowSearch| {
-            !sets_key(&change.table, &self.matching.assigned)
-                || (own.names_key && writer.may_assume_same_keys(&change.table))
+        let role = |own: &RowSearch, writer: &Writer| {
+            let keeps_keys =
+                !sets_key(table, assigned) || (own.names_key && writer.may_assume_same_keys(table));
+            keeps_keys.then_some(match assigned.is_empty() {
+                true => TombstoneRole::Change,
+                false => TombstoneRole::NoKeyChange,
+            })
         };
-        if !writer.is_in_block()
-            || change.computed.is_some()
-            || change.is_changed_already
-            || !search.is_some_and(keeps_keys)
-        {
-            return Ok((self.rows().await?, None));
-        }
-        let reading = async {
-            let matched = self.rows().await?;
-            if matched.is_bulk {
-                return Ok((matched, None));
-            }
-            let batches: Vec<RecordBatch> = matched.rows.try_collect().await?;
-            let are_few =
-                batches.iter().map(RecordBatch::num_rows).sum::<usize>() <= OPTIMISTIC_ROWS_MAX;
-            let few = batches
-                .first()
-                .filter(|_| are_few)
-                .map(|own| concat_batches(own.schema_ref(), &batches));
-            let rows = stream::iter(batches).map(Ok).boxed();
-            Ok((MatchedStream { rows, is_bulk: false }, few.transpose()?))
-        };
-        let role = if self.matching.assigned.is_empty() {
-            TombstoneRole::Change
-        } else {
-            TombstoneRole::NoKeyChange
-        };
-        let taking = RowTaking { change, role, search, first: None };
-        let (matched, held) = Box::pin(taking.read_and_take(writer, reading.boxed())).await?;
-        Ok((matched, held.map(|own| own.chunk)))
+        take_matched(self.change, writer, role, self.rows().boxed(), Ok).await
     }
+}
+
+/// Like [`Reading::take_rows`], for the rows of a MERGE. Its last column is NULL for those that it inserts.
+pub(super) async fn take_merged(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    merged: &MergedRows,
+    reading: BoxFuture<'_, Result<MatchedStream, Error>>,
+) -> Result<(MatchedStream, Option<ChunkId>), Error> {
+    let has = |kind| merged.actions.contains(&kind);
+    let role = |_: &RowSearch, writer: &Writer| {
+        let keeps_keys = !sets_key(&change.table, &merged.assigned)
+            && (!has(MergeKind::Insert) || writer.may_assume_same_keys(&change.table));
+        match (has(MergeKind::Update), has(MergeKind::Delete)) {
+            (true, false) if keeps_keys => Some(TombstoneRole::NoKeyChange),
+            (false, true) if keeps_keys => Some(TombstoneRole::Change),
+            _ => None,
+        }
+    };
+    let existing = |rows: RecordBatch| {
+        let ids = rows.columns().last().expect("a MERGE has row ids");
+        Ok(filter_record_batch(&rows, &is_not_null(ids)?)?)
+    };
+    take_matched(change, writer, role, reading, existing).await
+}
+
+/// Reads the rows of a change, and takes the `existing` ones among them if the statement has a `role` for that.
+async fn take_matched(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    role: impl FnOnce(&RowSearch, &Writer) -> Option<TombstoneRole>,
+    reading: BoxFuture<'_, Result<MatchedStream, Error>>,
+    existing: fn(RecordBatch) -> Result<RecordBatch, Error>,
+) -> Result<(MatchedStream, Option<ChunkId>), Error> {
+    let may_take = writer.is_in_block() && change.computed.is_none() && !change.is_changed_already;
+    let search = change.programs.and_then(|own| own.search.as_deref()).filter(|_| may_take);
+    let Some(role) = search.and_then(|own| role(own, writer)) else {
+        return Ok((reading.await?, None));
+    };
+    let reading = async {
+        let matched = reading.await?;
+        if matched.is_bulk {
+            return Ok((matched, None));
+        }
+        let batches: Vec<RecordBatch> = matched.rows.try_collect().await?;
+        let are_few =
+            batches.iter().map(RecordBatch::num_rows).sum::<usize>() <= OPTIMISTIC_ROWS_MAX;
+        let few = batches.first().filter(|_| are_few);
+        let few =
+            few.map(|own| existing(concat_batches(own.schema_ref(), &batches)?)).transpose()?;
+        let rows = stream::iter(batches).map(Ok).boxed();
+        Ok((MatchedStream { rows, is_bulk: false }, few))
+    };
+    let taking = RowTaking { change, role, search, first: None };
+    let (matched, held) = Box::pin(taking.read_and_take(writer, reading.boxed())).await?;
+    Ok((matched, held.map(|own| own.chunk)))
 }
 
 impl<'a> RowTaking<'a> {

@@ -25,7 +25,7 @@ use super::{
     chunk_rewrite::bound_triggered_lists,
     identical_rows,
     matched_rows::{
-        MatchedStream, Reading, identifying_columns, in_types_of, measure_rows, read_rows,
+        MatchedStream, Reading, identifying_columns, in_types_of, measure_rows, read_source,
     },
     new_versions,
     present_rows::PresentRows,
@@ -86,7 +86,7 @@ pub(crate) async fn merge(
     let table = &change.table;
     let all = all_positions(table);
     let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
-    let matched = read_rows(change, merged.query.clone(), &all).await?;
+    let matched = read_source(change, || merged.query.clone(), &all).await?;
     let mut sink = TriggeredRows::new(change, firing, &by, false);
     let matched = row_ids::refuse_repeats(change.frame, matched).await?;
     let removes_keys =

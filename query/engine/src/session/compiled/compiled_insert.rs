@@ -32,8 +32,10 @@ use hypertide_sql::{
 use super::{ListedInsert, RuleKind};
 use crate::session::{
     Frame,
+    frame::CatalogUse,
     plan_query::{bind, name_objects},
     resolve_table::{called_sequence, default_of, find_named, for_writers},
+    statement_cache::changes::UpdateForm,
 };
 
 /// An INSERT that needs no plan. It is valid for the definitions, role, search path and style that it was bound with.
@@ -45,7 +47,7 @@ pub(crate) struct CompiledInsert {
     /// True if AFTER triggers may fire. A statement with others is planned.
     pub(crate) fires_triggers: bool,
     /// The query of DO UPDATE.
-    pub(crate) update: Option<Arc<CompiledQuery>>,
+    pub(crate) update: Option<UpdateForm>,
     pub(crate) returning: Option<CompiledQuery>,
     /// The rules of the table, in order.
     pub(crate) rules: Vec<(RuleKind, Arc<CompiledQuery>)>,
@@ -108,7 +110,11 @@ impl CompiledInsert {
         });
         let Some(mut insert) = binding.await? else { return Ok(None) };
         for kind in RuleKind::all_of(&insert.table) {
-            let Some(query) = kind.compile(&frame, &insert.table).await else { return Ok(None) };
+            let own = frame.clone().with_own_catalog_use();
+            let query = kind.compile(&own, &insert.table).await?.value.direct.clone();
+            let Some(query) = query.filter(|_| own.catalog_use() < CatalogUse::Content) else {
+                return Ok(None);
+            };
             insert.rules.push((kind, query));
         }
         Ok(Some(insert))
@@ -159,7 +165,7 @@ impl CompiledInsert {
             table,
             conflict,
             fires_triggers,
-            update: update.map(Arc::new),
+            update: update.map(|own| UpdateForm::Direct(Arc::new(own))),
             returning,
             rules: Vec::new(),
             columns,

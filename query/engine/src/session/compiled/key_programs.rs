@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::Expr;
 use hypertide_meta::catalog::Table;
 use hypertide_planner::{compiled_expression::CompiledQuery, table_lookup::TableLookup};
-use hypertide_proto::schema::{Key, TableSchema};
+use hypertide_proto::schema::Key;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{statement::RowRule, tree::Relation},
@@ -15,17 +15,14 @@ use hypertide_sql::{
 };
 use hypertide_system_catalog::row_expression::KeyTexts;
 
-use super::NameContext;
-use crate::session::{Frame, frame::CatalogUse, plan_query};
+use crate::session::{
+    Frame, frame::CatalogUse, plan_query, statement_cache::table_parts::TablePart,
+};
 
 /// The programs of the keys that are partial or computed.
 #[derive(Debug, Default)]
 pub(crate) struct KeyPrograms {
     pub(crate) all: Vec<KeyProgram>,
-    /// The definition that they belong to.
-    columns: Option<TableSchema>,
-    /// Set if they depend on types or routines of users, which change without the table.
-    names: Option<NameContext>,
     /// True if they call a function that belongs to their session.
     pub(crate) use_session: bool,
 }
@@ -33,10 +30,6 @@ pub(crate) struct KeyPrograms {
 /// The lookups of a table's rows by unique keys.
 #[derive(Debug)]
 pub(crate) struct KeyLookups {
-    /// The definition that they belong to.
-    pub(crate) table: Table,
-    /// The programs of its computed keys.
-    pub(crate) programs: Option<Arc<KeyPrograms>>,
     /// `None` for a key whose values data nodes cannot test.
     pub(crate) by_key: Vec<Option<TableLookup>>,
 }
@@ -53,12 +46,8 @@ pub(crate) struct KeyProgram {
 
 impl KeyPrograms {
     pub(crate) async fn compile(frame: &Frame, table: &Table) -> Result<Arc<Self>, Error> {
-        let cache = frame.ctx.statement().caches_plans.then_some(&frame.engine.compiled.keys);
-        let name = (table.id, frame.text_style().to_string());
-        let known = cache.and_then(|cache| cache.get(&name));
-        if let Some(known) = known.filter(|own| own.columns.as_ref() == Some(&table.columns))
-            && known.names.as_ref().is_none_or(|names| names.holds_in(frame))
-        {
+        let place = frame.place_of_part(table, TablePart::KeyPrograms);
+        if let Some(known) = place.find() {
             return Ok(known);
         }
         // A frame of its own tells what these expressions alone need of the catalog.
@@ -68,13 +57,8 @@ impl KeyPrograms {
             all.push(KeyProgram::new(&own, table, key).await?);
         }
         let use_session = own.catalog_use() == CatalogUse::Content;
-        let names = (own.catalog_use() != CatalogUse::None).then(|| NameContext::of(frame));
-        let programs =
-            Arc::new(Self { all, columns: Some(table.columns.clone()), names, use_session });
-        if let Some(cache) = cache.filter(|_| !use_session) {
-            cache.insert(name, Arc::clone(&programs));
-        }
-        Ok(programs)
+        let programs = Self { all, use_session };
+        Ok(if use_session { Arc::new(programs) } else { place.keep(programs) })
     }
 }
 

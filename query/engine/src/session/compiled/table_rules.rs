@@ -1,22 +1,17 @@
 //! Compiled checks and generated columns of tables.
 
-use std::sync::Arc;
-
-use hypertide_meta::catalog::{Table, UserType};
-use hypertide_planner::{compiled_expression::CompiledQuery, stored_table::StoredTable};
-use hypertide_proto::schema::TableSchema;
+use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
-use hypertide_sql::{
-    binder::{Binder, statement::RowRule},
-    pg_types::pg_type::PgType,
-};
-use hypertide_system_catalog::{
-    routine_ddl::reachable_objects, row_expression, user_types::types_of_table,
-};
+use hypertide_sql::{binder::statement::RowRule, pg_types::pg_type::PgType};
+use hypertide_system_catalog::row_expression;
 use sqlparser::ast::{Expr, Ident};
 
-use super::{NameContext, or_planned};
-use crate::session::{Frame, plan_query::bind};
+use super::rows_query::RowsQuery;
+use crate::session::{
+    Frame,
+    plan_query::bind_row_rules,
+    statement_cache::table_parts::{LinkedPart, TablePart},
+};
 
 /// The rules of a table that are evaluated together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -27,18 +22,6 @@ pub(crate) enum RuleKind {
     Domain(usize),
     /// The conditions of its checks.
     Check,
-}
-
-/// The outcome of compiling rules, with the definition that they belong to.
-#[derive(Debug)]
-pub(super) struct CompiledRules {
-    columns: TableSchema,
-    /// The enums whose labels they may hold, and the domains.
-    types: Vec<UserType>,
-    /// If they call routines: the context in which their bodies were inlined.
-    definitions: Option<NameContext>,
-    /// `None` if they need a plan.
-    query: Option<Arc<CompiledQuery>>,
 }
 
 impl RuleKind {
@@ -78,52 +61,16 @@ impl RuleKind {
         }
     }
 
-    /// Returns a query with a column for each rule of this kind; `None` if they need a plan.
-    pub(crate) async fn compile(self, frame: &Frame, table: &Table) -> Option<Arc<CompiledQuery>> {
-        let cache = frame.ctx.statement().caches_plans.then_some(&frame.engine.compiled.rules)?;
-        let key = (table.id, self, frame.text_style().to_string());
-        let catalog = &frame.snapshot.image.catalog;
-        if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns)
-            && known.types.iter().all(|own| catalog.user_type(own.id) == Some(own))
-            && known.definitions.as_ref().is_none_or(|names| names.holds_in(frame))
-        {
-            return known.query.clone();
-        }
-        let ids = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
-        let called: Vec<_> = ids.flat_map(|id| reachable_objects(catalog, id)).collect();
-        let query = or_planned(Box::pin(self.bind_query(frame, table)).await).map(Arc::new);
-        let rules = CompiledRules {
-            columns: table.columns.clone(),
-            types: types_of_table(catalog, table).cloned().collect(),
-            definitions: (!called.is_empty()).then(|| NameContext::of(frame)),
-            query: query.clone(),
-        };
-        cache.insert(key, Arc::new(rules));
-        query
-    }
-
-    async fn bind_query(
+    /// Returns a query with a column for each rule of this kind.
+    pub(crate) async fn compile(
         self,
         frame: &Frame,
         table: &Table,
-    ) -> Result<Option<CompiledQuery>, Error> {
-        let rules = self.parse(table)?;
-        let table = StoredTable::definition(table);
-        let owned = frame.clone();
-        // Rules name no other tables.
-        bind(
-            &frame.with_stored_names(),
-            Vec::<Expr>::new(),
-            Vec::new(),
-            move |_, schema, environment| {
-                let mut binder = Binder::new(schema, environment);
-                let bound = binder.bind_row_rules(&table, &rules)?;
-                match binder.reads_clock() {
-                    true => Ok(None),
-                    false => CompiledQuery::new(&bound.query, owned.text_style(), &owned.ctx),
-                }
-            },
-        )
-        .await
+    ) -> Result<LinkedPart<RowsQuery>, Error> {
+        let compile = |own: Frame| async move {
+            let bound = bind_row_rules(&own.with_stored_names(), table, self.parse(table)?).await?;
+            RowsQuery::new(&own, bound).await
+        };
+        frame.link_part(table, TablePart::Rules(self), |own| Box::pin(compile(own))).await
     }
 }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use datafusion::{common::ScalarValue, datasource::MemTable};
+use datafusion::{
+    common::{ScalarValue, utils::SingleRowListArrayBuilder},
+    datasource::MemTable,
+};
 use futures::FutureExt as _;
 use hypertide_meta::catalog::{ColumnPair, Table, TableLink};
 use hypertide_planner::table_lookup::TableLookup;
@@ -20,15 +23,11 @@ use sqlparser::ast::Statement as Ast;
 use super::violation::violation;
 use crate::session::{
     Frame,
-    compiled::KeyLookups,
-    plan_query,
-    statement_cache::{StatementKind, shapes::StatementShapes},
+    statement_cache::{QuerySource, shapes::StatementShapes, table_parts::TablePart},
 };
 
 /// Number of keys up to which a condition lists their values, so that scans skip chunks and blocks.
 const LISTED_KEYS_MAX: usize = 256;
-/// Number of values up to which a statement is compiled. Each number is a shape of its own.
-const CACHED_VALUES_MAX: usize = 16;
 
 /// The parts of a statement on one table of a foreign key.
 pub(crate) struct KeyStatement<'a> {
@@ -58,7 +57,7 @@ impl<'a> KeyStatement<'a> {
     /// Returns the condition that a row has one of these keys.
     pub(crate) fn has_key(&mut self, keys: &KeyValues<'_>) -> Result<String, Error> {
         let mut terms = self.list_values(&keys.rows)?;
-        if terms.is_empty() || (terms.len() > 1 && keys.count() > 1) {
+        if terms.is_empty() || (self.columns.len() > 1 && keys.count() > 1) {
             self.keys = vec![keys.rows.clone()];
             terms.push(format!("EXISTS (SELECT 1 FROM keys WHERE {})", self.equals_keys()));
         }
@@ -85,17 +84,6 @@ impl<'a> KeyStatement<'a> {
         Ok((one_statement(sql)?, frame))
     }
 
-    /// Returns the shape of a [parsed](Self::parse) statement; `None` if it has too many keys for the cache.
-    pub(crate) fn shapes_of<'s>(
-        &self,
-        frame: &Frame,
-        sql: &'s str,
-        ast: &'s Ast,
-    ) -> Option<StatementShapes<'s>> {
-        let are_few = self.keys.is_empty() && (1..=CACHED_VALUES_MAX).contains(&self.values.len());
-        are_few.then(|| StatementShapes::of_constraint(frame, sql, ast))?
-    }
-
     /// Returns a condition with the values of each column; none for many keys.
     fn list_values(&mut self, keys: &RecordBatch) -> Result<Vec<String>, Error> {
         let mut terms = Vec::new();
@@ -107,13 +95,17 @@ impl<'a> KeyStatement<'a> {
         for ((column, values), pair) in
             self.compared("t").into_iter().zip(keys.columns()).zip(&self.link.key.columns)
         {
-            let mut parameters = Vec::new();
-            for row in 0..keys.num_rows() {
-                self.values.push(ScalarValue::try_from_array(values, row)?);
-                self.types.push(PgType::of(pair.common_type));
-                parameters.push(format!("${}", self.values.len()));
+            let (own, number) = (PgType::of(pair.common_type), self.values.len() + 1);
+            if keys.num_rows() == 1 {
+                self.values.push(ScalarValue::try_from_array(values, 0)?);
+                self.types.push(own);
+                terms.push(format!("{column} = ${number}"));
+            } else if let Some(array) = catalog().array_of(own) {
+                self.values
+                    .push(SingleRowListArrayBuilder::new(Arc::clone(values)).build_list_scalar());
+                self.types.push(array);
+                terms.push(format!("{column} = ANY (${number})"));
             }
-            terms.push(format!("{column} IN ({})", parameters.join(", ")));
         }
         Ok(terms)
     }
@@ -161,16 +153,20 @@ impl<'a> KeyStatement<'a> {
         clauses: &str,
     ) -> Result<Vec<KeyValues<'a>>, Error> {
         let sql = format!("SELECT {} FROM {from} AS t WHERE {clauses}", self.each_column("", ", "));
-        let (query, frame) = self.parse(frame, &sql)?;
-        let rows = if let Some(shapes) = self.shapes_of(&frame, &sql, &query)
-            && let Some((_, hit)) =
-                shapes.find_or_admit(&frame, StatementKind::Query(&self.values)).await
-            && let Some(query) = hit.entry.query()
-            && let Some(started) = frame.start_program(query.program.as_ref(), &self.values).await
+        let (ast, mut frame) = self.parse(frame, &sql)?;
+        let mut query = QuerySource { ast: &ast, values: &self.values, hit: None };
+        if let Some(shapes) = StatementShapes::of_constraint(&frame, &sql, &ast) {
+            query.hit = shapes.admit_query(&frame, &self.values).await;
+        }
+        let rows = if let Some(hit) = &query.hit
+            && let Some(compiled) = hit.entry.query()
+            && hit.entry.link(&mut frame).await
+            && let Some(started) =
+                frame.start_program(compiled.program.as_ref(), &self.values).await
         {
             vec![frame.finish_program(started, &self.values).await?]
         } else {
-            plan_query::plan_query(&frame, &query, &self.values).await?.collect(&frame.ctx).await?
+            query.plan(&frame).await?.collect(&frame.ctx).await?
         };
         let rows = rows.iter().filter(|rows| rows.num_rows() > 0);
         rows.map(|rows| KeyValues::of_rows(self.link.key, self.side, self.table, rows)).collect()
@@ -193,19 +189,14 @@ async fn look_up_parents(
     {
         return None;
     }
-    let cache = &frame.engine.compiled.parent_lookups;
-    let name = (link.parent.id, link.key.columns.iter().map(|pair| pair.parent.clone()).collect());
-    let lookups =
-        cache.get(&name).filter(|known| known.table == *link.parent).unwrap_or_else(|| {
-            let by_key = vec![TableLookup::of_columns(link.parent, &columns, &frame.ctx)];
-            let lookups =
-                Arc::new(KeyLookups { table: link.parent.clone(), programs: None, by_key });
-            cache.insert(name, Arc::clone(&lookups));
-            lookups
-        });
+    let names = link.key.columns.iter().map(|pair| pair.parent.clone()).collect();
+    let place = frame.place_of_part(link.parent, TablePart::ReferencedColumns(names));
+    let lookup = place
+        .find()
+        .unwrap_or_else(|| place.keep(TableLookup::of_columns(link.parent, &columns, &frame.ctx)));
     let types = link.key.columns.iter().map(|pair| PgType::of(pair.common_type));
     let values: Vec<_> = keys.columns().iter().cloned().zip(types).collect();
-    lookups.by_key.first()?.as_ref()?.find_listed(&values, &frame.ctx.without_block_reads()).await
+    Option::as_ref(&lookup)?.find_listed(&values, &frame.ctx.without_block_reads()).await
 }
 
 /// Returns at least those of the keys that the parent has, or all of its keys.

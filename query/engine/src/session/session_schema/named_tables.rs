@@ -141,8 +141,9 @@ pub(in crate::session) async fn find_table(
             session: &|| frame.session_catalog(),
         };
         let missing = system_tables::find_missing_rows(schema, name);
+        // Each execution of a cached statement comes here again.
         missing
-            .filter(|_| !context.settings.is_dumping())
+            .filter(|_| !context.settings.is_dumping() && !frame.is_for_cache())
             .into_iter()
             .for_each(|own| frame.warn(own));
         system_tables::read_table(schema, name, &context).await?
@@ -190,7 +191,11 @@ fn find_chunk(frame: &Frame, schema: &str, name: &str) -> Found {
 }
 
 /// Defines a relation of the system, a sequence or computed rows. Their fields tell the types.
-fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Arc<TableDefinition> {
+pub(in crate::session) fn definition_of(
+    schema: &str,
+    name: &str,
+    rows: Arc<dyn TableProvider>,
+) -> Arc<TableDefinition> {
     let fields = rows.schema();
     let columns = fields.fields().iter().map(|field| ColumnDefinition {
         name: field.name().clone(),

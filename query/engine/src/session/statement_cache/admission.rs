@@ -26,7 +26,8 @@ use sqlparser::ast::Statement as Ast;
 
 use super::{
     CachedStatement, StatementForm, StatementHit,
-    bound_queries::is_worth_keeping,
+    arguments::selected_in,
+    bound_queries::{KeptQuery, is_worth_keeping},
     changes::{PartCompiler, compile_change},
     shapes::{StatementKey, StatementShape, StatementShapes, TextKind},
 };
@@ -35,8 +36,8 @@ use crate::session::{
     bound_caggs::{bucketed_tables, use_caggs},
     frame::CatalogUse,
     plan_query::{
-        bind_change, bind_timeless, describe_query, describe_result, lowering_environment,
-        routine_texts::bind_timeless_call,
+        bind_arguments, bind_change, bind_timeless, describe_query, describe_result,
+        lowering_environment, routine_texts::bind_timeless_call,
     },
     routine_code::RoutineCode,
 };
@@ -47,11 +48,13 @@ pub(crate) enum StatementKind<'a> {
     /// The values of the parameters in one execution.
     Query(&'a [ScalarValue]),
     Call,
+    /// The arguments of EXECUTE.
+    Arguments,
     Change(PartCompiler),
 }
 
 /// A form, the types of its parameters, and the bound form of a query; `None` if each execution must bind the shape.
-type CompiledShape = Result<Option<(StatementForm, Vec<PgType>, Option<BoundQuery>)>, Error>;
+type CompiledShape = Result<Option<(StatementForm, Vec<PgType>, Option<KeptQuery>)>, Error>;
 
 impl StatementShapes<'_> {
     /// Returns the entry that is valid in a frame, which it compiles if that is due.
@@ -61,8 +64,7 @@ impl StatementShapes<'_> {
         kind: StatementKind<'_>,
     ) -> Option<(&StatementShape, StatementHit)> {
         let catalog = &frame.snapshot.image.catalog;
-        if frame.snapshot.view.as_ref().is_some_and(|own| !own.catalog.has_definitions_of(catalog))
-        {
+        if !frame.has_latest_definitions() {
             return None;
         }
         if let Some(found) = self.find_runnable(catalog, CachedStatement::is_compiled) {
@@ -72,12 +74,19 @@ impl StatementShapes<'_> {
         self.find_runnable(catalog, CachedStatement::is_compiled)
     }
 
+    /// Like [`Self::find_or_admit`], for the entry of a query that has its bound form.
+    pub(crate) async fn admit_query(
+        &self,
+        frame: &Frame,
+        values: &[ScalarValue],
+    ) -> Option<StatementHit> {
+        frame.has_latest_definitions().then_some(())?;
+        self.admit(frame, StatementKind::Query(values)).await;
+        Some(self.find_runnable(&frame.snapshot.image.catalog, |own| own.bound.is_some())?.1)
+    }
+
     /// Notes an execution without the cache, and compiles the first shape that is due.
-    pub(super) fn admit<'s>(
-        &'s self,
-        frame: &'s Frame,
-        kind: StatementKind<'s>,
-    ) -> BoxFuture<'s, ()> {
+    fn admit<'s>(&'s self, frame: &'s Frame, kind: StatementKind<'s>) -> BoxFuture<'s, ()> {
         Box::pin(async move {
             let is_valid =
                 |entry: &Arc<CachedStatement>| entry.is_valid_in(&frame.snapshot.image.catalog);
@@ -154,6 +163,7 @@ impl ShapeCompiler<'_> {
                 self.compile_query(frame, ast, values).await
             }
             (Some(ast), StatementKind::Call) => self.compile_call(frame, ast).await,
+            (Some(ast), StatementKind::Arguments) => self.compile_arguments(frame, ast).await,
             (Some(ast), StatementKind::Change(parts)) => {
                 self.compile_change(frame, ast, parts).await
             }
@@ -170,16 +180,16 @@ impl ShapeCompiler<'_> {
             &frame.snapshot.image.catalog,
             StatementForm::Planned,
         );
-        entry.functions = frame.take_slots();
-        entry.tables = frame.take_slot_tables();
+        entry.take_slots_of(frame);
         // The functions of a constraint run with the rights of another role than its statement.
-        let may_call = !entry.has_slots() || self.shape.key.kind != TextKind::Constraint;
+        let may_call = entry.functions.is_empty() || self.shape.key.kind != TextKind::Constraint;
         if let Some(compiled) =
             compiled.filter(|_| may_call && frame.catalog_use() < CatalogUse::Content)
         {
             (entry.form, entry.parameters, entry.bound) = compiled;
-            entry.uses_catalog =
-                !matches!(kind, StatementKind::Query(_)) || frame.catalog_use() != CatalogUse::None;
+            entry.uses_catalog = matches!(kind, StatementKind::Call | StatementKind::Change(_))
+                || entry.has_warnings()
+                || frame.catalog_use() != CatalogUse::None;
         }
         let is_compiled = entry.is_compiled();
         self.shapes.cache.entries.insert(self.shape.key.clone(), Arc::new(entry));
@@ -192,7 +202,7 @@ impl ShapeCompiler<'_> {
         ast: &Ast,
         values: &[ScalarValue],
     ) -> CompiledShape {
-        let bound = bind_timeless(frame, ast, self.shape.key.parameters.clone()).await?;
+        let bound = bind_timeless(frame, ast, self.shape.key.parameters.clone(), false).await?;
         let Some(bound) = bound.filter(|bound| {
             frame.catalog_use() < CatalogUse::Content
                 && !self.needs_literals(&bound.parameters, bound)
@@ -205,8 +215,7 @@ impl ShapeCompiler<'_> {
         let example = lowering_environment(frame, &[values, &literals].concat());
         let owned = frame.clone();
         let has_all_values = self.has_all_values;
-        // With its literals, a condition may be leakproof and exclude chunks.
-        let may_keep = literals.is_empty() || !bound.relation.has_barrier();
+        let kept = self.keep_bound(frame, ast, &bound).await?;
         // The literals of each execution decide whether a continuous aggregate answers.
         let is_undecided = !literals.is_empty() && !bucketed_tables(frame, &bound).is_empty();
         let compiling = async move {
@@ -221,9 +230,9 @@ impl ShapeCompiler<'_> {
                 Some(query) => Some(Arc::clone(query.columns())),
                 None => Some(QueryPlan::new(answered, example)?.columns()),
             };
-            Ok((query, columns, Some(bound).filter(|own| may_keep && is_worth_keeping(own))))
+            Ok((query, columns))
         };
-        let (query, columns, bound) = on_query_threads(&frame.ctx, Box::pin(compiling)).await?;
+        let (query, columns) = on_query_threads(&frame.ctx, Box::pin(compiling)).await?;
         let declared = &self.shapes.whole.key.parameters;
         if let Some(columns) = columns
             && describe_query(&frame.for_cache(), self.shapes.ast, declared).await?.columns()
@@ -232,7 +241,26 @@ impl ShapeCompiler<'_> {
             return Ok(None);
         }
         let form = query.map_or(StatementForm::Planned, |own| StatementForm::Query(Box::new(own)));
-        Ok(Some((form, parameters, bound)))
+        Ok(Some((form, parameters, kept)))
+    }
+
+    /// Returns the form from which the executions of a query get their plans.
+    async fn keep_bound(
+        &self,
+        frame: &Frame,
+        ast: &Ast,
+        bound: &BoundQuery,
+    ) -> Result<Option<KeptQuery>, Error> {
+        let mut literals = bound.parameters.iter().skip(self.shapes.whole.key.parameters.len());
+        // With its literals, a condition may be leakproof and exclude chunks.
+        let keeps_barriers = literals.len() > 0 && bound.relation.has_barrier();
+        let query = match keeps_barriers {
+            false => Some(bound.clone()),
+            // Labels remain parameters.
+            true if literals.any(|own| own.enum_id().is_some()) => None,
+            true => bind_timeless(frame, ast, self.shape.key.parameters.clone(), true).await?,
+        };
+        Ok(query.filter(is_worth_keeping).map(|query| KeptQuery { query, keeps_barriers }))
     }
 
     async fn compile_call(&self, frame: &Frame, ast: &Ast) -> CompiledShape {
@@ -257,6 +285,23 @@ impl ShapeCompiler<'_> {
             Ok(program.map(|own| {
                 (StatementForm::Call(code, Some(Box::new(own))), inputs.parameters, None)
             }))
+        };
+        on_query_threads(&frame.ctx, Box::pin(compiling)).await
+    }
+
+    async fn compile_arguments(&self, frame: &Frame, ast: &Ast) -> CompiledShape {
+        let StatementKey { parameters, targets, .. } = &self.shape.key;
+        let (bound, is_timeless) =
+            bind_arguments(frame, selected_in(ast), targets, parameters.clone()).await?;
+        if !is_timeless || self.needs_literals(&bound.parameters, &bound) {
+            return Ok(None);
+        }
+        let owned = frame.clone();
+        let compiling = async move {
+            let program =
+                RowProgram::new(&bound, &bound.parameters, owned.text_style(), &owned.ctx);
+            let query = program.map(|own| ReusableQuery { program: Some(own), scan: None });
+            Ok(query.map(|own| (StatementForm::Query(Box::new(own)), bound.parameters, None)))
         };
         on_query_threads(&frame.ctx, Box::pin(compiling)).await
     }

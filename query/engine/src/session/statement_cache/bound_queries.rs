@@ -24,6 +24,14 @@ use crate::session::{
 /// Greatest size of the expressions of a kept query, in bytes. Views can make those of a short text large.
 const BOUND_BYTES_MAX: usize = 128 << 10;
 
+/// The bound form in an entry.
+#[derive(Clone, Debug)]
+pub(super) struct KeptQuery {
+    pub(super) query: BoundQuery,
+    /// True if each execution relaxes its security barriers, once it has its literals.
+    pub(super) keeps_barriers: bool,
+}
+
 /// A query that is about to be planned.
 pub(crate) struct QuerySource<'a> {
     pub(crate) ast: &'a Ast,
@@ -63,8 +71,12 @@ async fn plan_entry(
         if !hit.entry.link(&mut frame).await {
             return Ok(None);
         }
-        let mut query = hit.entry.bound.clone().expect("the entry was chosen for it");
+        let KeptQuery { mut query, keeps_barriers } =
+            hit.entry.bound.clone().expect("the entry was chosen for it");
         restore_literals(&mut query, &hit.literals);
+        if keeps_barriers {
+            query.relax_barriers();
+        }
         let caggs = hit.entry.caggs_for(&frame, &query).await?;
         if !caggs.is_empty() {
             answer_from_caggs(&mut query.relation, &caggs, &lowering_environment(&frame, &values));

@@ -43,8 +43,7 @@ pub(crate) struct PartPrograms {
     pub(crate) source: Option<RowProgram>,
     /// Positions of the columns that `source` reads of changed rows.
     pub(crate) columns: Vec<usize>,
-    /// The query of DO UPDATE.
-    pub(crate) update: Option<Arc<CompiledQuery>>,
+    pub(crate) update: Option<UpdateForm>,
     pub(crate) returning: Option<RowProgram>,
     pub(crate) point: Option<Arc<PointProgram>>,
     /// True if its expressions, rules and triggers read no other rows than those that the statement changes or locks.
@@ -52,12 +51,21 @@ pub(crate) struct PartPrograms {
     pub(crate) search: Option<Arc<RowSearch>>,
 }
 
+/// The query of DO UPDATE.
+#[derive(Clone, Debug)]
+pub(crate) enum UpdateForm {
+    /// Sessions may share its clause, whose table of rows must then stay empty.
+    Direct(Arc<CompiledQuery>),
+    /// For subqueries, and functions of a session.
+    Program(Arc<RowProgram>),
+}
+
 /// The way in which a lookup finds the rows that a part changes or locks, in an ordinary table with a primary key.
 #[derive(Debug)]
 pub(crate) struct RowSearch {
-    /// The whole condition; `None` if there is none, or if a data node cannot test it.
+    /// The conditions on the table alone; `None` if there are none, or if a data node cannot test them.
     pub(crate) condition: Option<CompiledCondition>,
-    /// True if the lookup of the source finds no other rows.
+    /// True if the lookup of the source tests all of them.
     pub(crate) is_exact: bool,
     /// True if the condition gives each column of the primary key one value.
     pub(crate) names_key: bool,

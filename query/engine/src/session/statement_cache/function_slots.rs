@@ -33,7 +33,8 @@ pub(crate) enum SlotSource {
 pub(crate) struct OpenSlots {
     slots: Mutex<Vec<(SlotSource, Arc<ScalarUDF>)>>,
     pub(super) tables: Mutex<Vec<SlotTable>>,
-    /// True if tables get slots, too, and the statement is bound again after a warning, which the client then gets.
+    pub(in crate::session) warnings: Mutex<Vec<String>>,
+    /// True if tables get slots, too, and warnings are kept for each execution.
     pub(in crate::session) is_for_cache: bool,
 }
 
@@ -59,16 +60,20 @@ impl FunctionSlots {
         self.slots.iter().map(function).collect()
     }
 
-    /// Gives a frame its functions, as binding the statement would. Returns false if it must be bound after all.
-    pub(super) fn link(&self, frame: &mut Frame) -> bool {
+    /// Like [`Self::functions_of`]; `None` if the statement must be bound after all.
+    pub(super) fn fill(&self, frame: &Frame) -> Option<Vec<Arc<ScalarUDF>>> {
         if self.is_empty() {
-            return true;
+            return Some(Vec::new());
         }
         let functions = self.functions_of(frame);
         let fit =
             functions.iter().zip(&self.slots).all(|(own, (_, place))| slot::fits_slot(own, place));
-        frame.functions = if fit { functions } else { Vec::new() };
-        fit
+        fit.then_some(functions)
+    }
+
+    /// Removes the defaults, which belong to the statement that happened to compile a part of its table.
+    pub(super) fn forget_defaults(&mut self) {
+        self.defaults.clear();
     }
 }
 
@@ -107,7 +112,7 @@ impl Frame {
         frame
     }
 
-    /// Like [`Self::with_slots`], with slots for tables and without warnings.
+    /// Like [`Self::with_slots`], with slots for tables. Its warnings reach no client.
     pub(super) fn for_cache(&self) -> Self {
         let mut frame = self.clone().with_own_catalog_use();
         frame.slots = Some(Arc::new(OpenSlots { is_for_cache: true, ..OpenSlots::default() }));
@@ -119,6 +124,15 @@ impl Frame {
         let open = self.slots.as_ref().expect("the frame was made for slots");
         let slots = std::mem::take(&mut *lock(&open.slots));
         FunctionSlots { slots, defaults: self.facts.sequence_calls.bound_defaults().clone() }
+    }
+
+    pub(super) fn take_warnings(&self) -> Vec<String> {
+        let open = self.slots.as_ref().expect("the frame was made for slots");
+        std::mem::take(&mut *lock(&open.warnings))
+    }
+
+    pub(in crate::session) fn is_for_cache(&self) -> bool {
+        self.slots.as_ref().is_some_and(|open| open.is_for_cache)
     }
 
     /// Finds a function that reads the session or the catalog.

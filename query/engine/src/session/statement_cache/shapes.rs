@@ -47,6 +47,8 @@ pub(crate) struct StatementKey {
     pub(super) kind: TextKind,
     /// Declared types of the parameters, and then of the literals.
     pub(super) parameters: Vec<Option<PgType>>,
+    /// For the arguments of EXECUTE, the types that they get.
+    pub(super) targets: Vec<PgType>,
     context: Arc<BindingContext>,
 }
 
@@ -64,7 +66,7 @@ pub(super) enum TextKind {
 }
 
 /// The facts that the binder takes from a session.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BindingContext {
     /// Login role, session user, the client's role and current user.
     roles: [String; 4],
@@ -91,6 +93,20 @@ impl BindingContext {
                 .map(|(name, rows)| (name.clone(), rows.schema()))
                 .collect(),
         })
+    }
+
+    /// Returns the context of a text from the catalog or the server.
+    pub(super) fn of_frame(frame: &Frame) -> Self {
+        Self {
+            roles: ["", &frame.facts.current_user, &frame.facts.client_role, frame.rights.name()]
+                .map(str::to_owned),
+            scope: frame.engine.scope(),
+            search_path: frame.facts.settings.get("search_path").map(str::to_owned),
+            style: frame.text_style(),
+            uses_caggs: false,
+            row_security: frame.facts.settings.on(ROW_SECURITY),
+            transition_tables: Vec::new(),
+        }
     }
 
     /// Returns true if a session binds an INSERT in this context.
@@ -127,6 +143,7 @@ impl StatementKey {
             text: without_outer_comments(&template.text).to_owned(),
             kind: TextKind::Template,
             parameters: template.parameters.clone(),
+            targets: Vec::new(),
             context: Arc::clone(context),
         }
     }
@@ -183,6 +200,7 @@ impl<'a> StatementShapes<'a> {
                 text,
                 kind: if is_fixed { TextKind::WithVariables } else { TextKind::Whole },
                 parameters,
+                targets: Vec::new(),
                 context: BindingContext::of(session),
             };
             let shapes = Self::new(&session.engine.statements, sql, ast, key);
@@ -192,20 +210,12 @@ impl<'a> StatementShapes<'a> {
 
     /// Returns the shape of the statement that a constraint runs in this frame.
     pub(crate) fn of_constraint(frame: &Frame, sql: &'a str, ast: &'a Ast) -> Option<Self> {
-        let context = BindingContext {
-            roles: ["", "", &frame.facts.client_role, frame.rights.name()].map(str::to_owned),
-            scope: frame.engine.scope(),
-            search_path: frame.facts.settings.get("search_path").map(str::to_owned),
-            style: frame.text_style(),
-            uses_caggs: false,
-            row_security: frame.facts.settings.on(ROW_SECURITY),
-            transition_tables: Vec::new(),
-        };
         let key = StatementKey {
             text: sql.to_owned(),
             kind: TextKind::Constraint,
             parameters: frame.declared_parameters(),
-            context: Arc::new(context),
+            targets: Vec::new(),
+            context: Arc::new(BindingContext::of_frame(frame)),
         };
         let statement = frame.ctx.statement();
         (statement.caches_plans && statement.pushdown)
@@ -225,6 +235,12 @@ impl<'a> StatementShapes<'a> {
         }
     }
 
+    /// Returns the shapes of the arguments of EXECUTE, for parameters of these types.
+    pub(super) fn with_targets(mut self, types: &[PgType]) -> Self {
+        self.whole.key.targets = types.to_vec();
+        self
+    }
+
     /// Returns the shape without some literals; `None` if the statement has none of them.
     pub(super) fn without(&self, reach: LiteralReach) -> Option<&StatementShape> {
         let whole = &self.whole.key;
@@ -240,6 +256,7 @@ impl<'a> StatementShapes<'a> {
                 text: without_outer_comments(&literals.mask_text(self.sql)).to_owned(),
                 kind: TextKind::Masked,
                 parameters: [whole.parameters.clone(), literals.declared_types()].concat(),
+                targets: whole.targets.clone(),
                 context: Arc::clone(&whole.context),
             };
             Some(StatementShape { key, literals: Some(literals) })

@@ -58,6 +58,11 @@ impl Frame {
         FoundRelation::Rows(Arc::new(TableDefinition { source, ..Arc::unwrap_or_clone(table) }))
     }
 
+    /// Returns the number of the next slot.
+    pub(in crate::session) fn count_slot_tables(&self) -> usize {
+        self.slots.as_ref().map_or(0, |open| lock(&open.tables).len())
+    }
+
     /// Returns the tables of all slots that were bound in this frame.
     pub(super) fn take_slot_tables(&self) -> Vec<SlotTable> {
         let open = self.slots.as_ref().expect("the frame was made for slots");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::{array::RecordBatch, datatypes::Schema};
+use arrow::datatypes::Schema;
 use datafusion::common::ScalarValue;
 use hypertide_proto::routine::RoutineLanguage;
 use hypertide_runtime::Error;
@@ -18,7 +18,7 @@ use crate::{
     routines::plan_calls::finish_with_calls,
     session::{
         Frame,
-        plan_query::{only_row, plan_bound, routine_texts::bind_call},
+        plan_query::{plan_bound, routine_texts::bind_call, values_of_row},
         routine_code::RoutineCode,
         statement_cache::{StatementForm, StatementKind, shapes::StatementShapes},
     },
@@ -79,7 +79,7 @@ async fn evaluate_call(
         return Ok((code, Vec::new()));
     }
     let evaluation = async { plan_bound(&frame, query, values).await?.collect(&frame.ctx).await };
-    Ok((code, values_of(&session.serve_calls(&frame, evaluation).await?)?))
+    Ok((code, values_of_row(&session.serve_calls(&frame, evaluation).await?)?))
 }
 
 /// Like [`evaluate_call`], by the statement cache; `None` if the call must be planned.
@@ -107,13 +107,7 @@ async fn evaluate_compiled(
         return Ok(None);
     };
     let row = finish_with_calls(session, frame, started, &values).await?;
-    Ok(Some((Arc::clone(code), values_of(&[row])?)))
-}
-
-fn values_of(rows: &[RecordBatch]) -> Result<Vec<ScalarValue>, Error> {
-    let values =
-        only_row(rows)?.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
-    Ok(values.collect::<Result<_, _>>()?)
+    Ok(Some((Arc::clone(code), values_of_row(&[row])?)))
 }
 
 pub(crate) async fn run_block(session: &mut Session, block: &DoBlock) -> Result<(), Error> {

@@ -71,6 +71,120 @@ fn the_lookup_takes_exactly_the_rows_of_its_statement() {
 }
 
 #[test]
+fn a_join_takes_its_rows_if_each_one_that_is_found_has_a_partner() {
+    let cluster = Cluster::start(3);
+    let mut session = cluster.session();
+    let merge = |ids: &str, actions: &str| {
+        format!("MERGE INTO t USING unnest(ARRAY[{ids}]) v (id) ON t.id = v.id {actions}")
+    };
+    let upsert =
+        "WHEN MATCHED THEN UPDATE SET n = 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id, NULL, 0, 1)";
+    let update = |rest: &str| format!("UPDATE t SET n = 1 FROM {rest}");
+    for (sql, taken, held, sums) in [
+        (
+            update("(VALUES (7), (7), (9), (NULL), (900)) v (id) WHERE t.id = v.id"),
+            2,
+            "{7,9}",
+            "600|2",
+        ),
+        (update("t o WHERE o.mail = 'M4' AND t.team = o.team AND t.id <> 3"), 2, "{4,5}", "600|2"),
+        (
+            update("(VALUES (2, 7)) v (team, id) WHERE t.id = v.id AND t.team = v.team"),
+            1,
+            "{7}",
+            "600|1",
+        ),
+        (
+            "DELETE FROM t USING unnest('{M1,M2}'::text[]) m WHERE mail = m".to_owned(),
+            2,
+            "{1,2}",
+            "598|0",
+        ),
+        (merge("1, 2", upsert), 2, "{1,2}", "600|2"),
+        (merge("1, 900", upsert), 1, "{1}", "601|2"),
+        (merge("900", upsert), 0, "NULL", "601|1"),
+        (merge("1, 900", "WHEN MATCHED THEN DELETE"), 1, "{1}", "599|0"),
+        (merge("1, 900", &upsert.replace("UPDATE SET n = 1", "DELETE")), 1, "{1}", "600|1"),
+        // Each of these finds a row that it spares.
+        (
+            update(
+                "(VALUES (2, 7), (9, 9), (3, 10)) v (team, id) WHERE t.id = v.id AND t.team = v.team",
+            ),
+            0,
+            "{7,10}",
+            "600|2",
+        ),
+        (
+            update("(VALUES (7, 0), (8, 1)) v (id, n) WHERE t.id = v.id AND t.n <> v.n"),
+            0,
+            "{8}",
+            "600|1",
+        ),
+        (update("t o WHERE t.id IN (1, 599) AND o.id = t.id + 1"), 0, "{1}", "600|1"),
+        (merge("1, 2", "WHEN MATCHED AND v.id = 2 THEN UPDATE SET n = 1"), 0, "{2}", "600|1"),
+        (
+            merge("1, 2", "WHEN MATCHED AND v.id = 2 THEN DO NOTHING WHEN MATCHED THEN DELETE"),
+            0,
+            "{1}",
+            "599|0",
+        ),
+    ] {
+        // A shape is compiled once it has run before.
+        for _ in 0..3 {
+            must(&cluster, &mut session, "ROLLBACK");
+            create(&cluster, &mut session);
+            must(&cluster, &mut session, "BEGIN");
+            must(&cluster, &mut session, &sql);
+        }
+        assert_eq!((count_taken(&session), list_held(&cluster).as_str()), (taken, held), "{sql}");
+        must(&cluster, &mut session, "COMMIT");
+        let found = must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t");
+        assert_eq!(found.lines().nth(1), Some(sums), "{sql}");
+    }
+}
+
+#[test]
+fn a_role_that_obeys_policies_takes_only_the_rows_that_it_sees() {
+    let cluster = Cluster::start(3);
+    let mut session = cluster.session();
+    create(&cluster, &mut session);
+    for sql in [
+        "CREATE ROLE tenant IN ROLE pg_read_all_data, pg_write_all_data",
+        "CREATE TABLE allowed (n int PRIMARY KEY)",
+        "ALTER TABLE t ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY own ON t USING (team = current_setting('app.team')::int) \
+         WITH CHECK (n < 2 OR n IN (SELECT n FROM allowed))",
+        "SET app.team = 2",
+        "SET ROLE tenant",
+    ] {
+        must(&cluster, &mut session, sql);
+    }
+    for (sql, taken, held) in [
+        ("UPDATE t SET n = 1 WHERE id = 7", 1, "{7}"),
+        ("DELETE FROM t WHERE id IN (5, 6, 8, 9)", 2, "{6,8}"),
+        ("SELECT FROM t WHERE id > 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED", 1, "{6}"),
+        ("UPDATE t SET n = 1 WHERE id = 1", 0, "NULL"),
+    ] {
+        for is_compiled in [false, true] {
+            must(&cluster, &mut session, "BEGIN");
+            must(&cluster, &mut session, sql);
+            assert_eq!(list_held(&cluster), held, "{sql}");
+            assert!(!is_compiled || count_taken(&session) == taken, "{sql}");
+            must(&cluster, &mut session, "ROLLBACK");
+        }
+    }
+    // The check must see the row that waits in the buffer.
+    for number in 2..6 {
+        must(&cluster, &mut session, "BEGIN");
+        must(&cluster, &mut session, &format!("INSERT INTO allowed VALUES ({number})"));
+        let update = |n| format!("UPDATE t SET n = {n} WHERE id = 7");
+        assert_eq!(must(&cluster, &mut session, &update(number)), "UPDATE 1\n");
+        assert!(cluster.run(&mut session, &update(99)).contains("42501"));
+        must(&cluster, &mut session, "ROLLBACK");
+    }
+}
+
+#[test]
 fn a_statement_that_locks_and_changes_outside_a_block_commits_all_or_holds_nothing() {
     let cluster = Cluster::start(3);
     let mut session = cluster.session();

@@ -6,7 +6,7 @@ use super::{must, start};
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(54) {
+    match below(60) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -64,7 +64,24 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
         52 => format!(
             "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (name) DO UPDATE SET amount = parent.amount + 1 RETURNING *"
         ),
+        53..59 => random_join(below(6), [id, other, third]),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
+    }
+}
+
+fn random_join(kind: u64, [id, other, third]: [u64; 3]) -> String {
+    match kind {
+        0 | 1 => format!(
+            "UPDATE seen SET n = v.n FROM (VALUES ({id}, {third}), ({other} + 14, 0), ({id} + 1, 2)) v (id, n) WHERE seen.id = v.id"
+        ),
+        2 => format!("DELETE FROM seen USING device d WHERE d.tag = {other} AND seen.id = d.id"),
+        3 | 4 => format!(
+            "MERGE INTO seen USING (VALUES ({id}), ({other})) v (id) ON seen.id = v.id \
+             WHEN MATCHED THEN UPDATE SET n = n + 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id, {third})"
+        ),
+        _ => format!(
+            "MERGE INTO child USING (VALUES ({id}), ({other})) v (id) ON child.id = v.id WHEN MATCHED THEN DELETE"
+        ),
     }
 }
 

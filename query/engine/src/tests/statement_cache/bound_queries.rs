@@ -80,14 +80,33 @@ fn a_bound_query_follows_definitions_and_rights() {
 }
 
 #[test]
-fn literals_that_relax_a_barrier_or_cause_a_warning_are_bound_each_time() {
+fn each_execution_relaxes_the_barriers_for_its_literals() {
     let mut twins = TwinSessions::start();
     twins.change("CREATE VIEW guarded WITH (security_barrier) AS SELECT * FROM m WHERE v > 4");
-    for source in [
-        "guarded WHERE time > now() - interval '# min' OR time > now()",
-        "m WHERE ctid IN ('(0,#)')",
-        "m WHERE (ctid) = '(0,#)'",
+    let read = "SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'm'";
+    for (test, count) in [
+        ("time > now() - interval '# min' OR time > now()", "\n0\n"),
+        // A hidden row would divide by zero.
+        ("# / (v - 3) = 0 AND v < 9 AND v > -#", "\n0\n"),
     ] {
+        for number in 6..10 {
+            let sql = format!("SELECT count(*) FROM guarded WHERE {test}");
+            let (output, [bindings, _]) = twins.count_steps(&sql.replace('#', &number.to_string()));
+            assert!(output.contains(count), "{sql}: {output}");
+            assert!(number < 9 || bindings == 0, "{sql}");
+        }
+    }
+    // Only without the barrier does the scan get this condition.
+    let before = twins.cluster.run(&mut twins.cached, read);
+    let sql = "SELECT count(*) FROM guarded WHERE time > now() - interval '1 min' OR time > now()";
+    assert!(twins.cluster.run(&mut twins.cached, sql).contains("\n0\n"));
+    assert_eq!(twins.cluster.run(&mut twins.cached, read), before);
+}
+
+#[test]
+fn literals_that_cause_a_warning_are_bound_each_time() {
+    let mut twins = TwinSessions::start();
+    for source in ["m WHERE ctid IN ('(0,#)')", "m WHERE (ctid) = '(0,#)'"] {
         for literal in ["1", "2", "3"] {
             let sql = format!("SELECT count(*) FROM {}", source.replace('#', literal));
             assert!(twins.find_entry(&sql).is_none(), "{sql}");

@@ -100,7 +100,7 @@ impl ProgramCompiler<'_> {
         read: &BTreeSet<usize>,
     ) -> Option<ChosenTests> {
         let (mut keys, mut common, mut branched) = (Vec::new(), Vec::new(), None);
-        let (mut settled, mut paired_by) = (BTreeSet::new(), None);
+        let (mut settled, mut paired_by, mut joined) = (BTreeSet::new(), None, 0);
         let is_or = |own: &Scalar| matches!(own.kind, ScalarKind::Or(_));
         let mut sorted = Vec::from_iter(conditions.iter().enumerate());
         sorted.sort_by_key(|(_, own)| is_or(own));
@@ -129,15 +129,22 @@ impl ProgramCompiler<'_> {
             }
             match self.add_tests(condition, table, &mut keys, &mut common) {
                 TestCoverage::Exact => _ = settled.insert(at),
-                TestCoverage::Joined(operand, value) if paired_by.is_none() => {
-                    paired_by = Some([value, self.typed_value(operand, table.columns)?]);
+                TestCoverage::Joined(operand, value) => {
+                    joined += 1;
+                    if paired_by.is_none() {
+                        paired_by = Some([value, self.typed_value(operand, table.columns)?]);
+                    }
                 }
-                TestCoverage::Joined(..) | TestCoverage::Partial => {}
+                TestCoverage::Partial => {}
             }
         }
         let remaining = conditions.iter().enumerate().filter(|(at, _)| !settled.contains(at));
-        let remaining = remaining.map(|(_, own)| own.clone()).collect();
-        Some(ChosenTests { keys, tests: LookupTests { common, branched }, remaining, paired_by })
+        let remaining: Vec<_> = remaining.map(|(_, own)| own.clone()).collect();
+        let columns: BTreeSet<_> = table.columns.iter().map(|(id, _)| *id).collect();
+        let untested =
+            remaining.iter().filter(|own| own.outer_columns().is_subset(&columns)).count();
+        let tests = LookupTests { common, branched, joined, untested, columns };
+        Some(ChosenTests { keys, tests, remaining, paired_by })
     }
 }
 

@@ -167,8 +167,8 @@ impl Binder<'_> {
     pub(super) fn finish_query(&mut self, query: &mut BoundQuery) -> Bound<()> {
         self.inline_shared(&mut query.relation)?;
         self.inline_lookups(&mut query.relation);
-        if self.routines.callers.is_empty() {
-            security_barrier::relax_barriers(&mut query.relation);
+        if self.routines.callers.is_empty() && !self.keeps_barriers {
+            query.relax_barriers();
         }
         self.remove_needless_sort(&mut query.relation);
         prune(&mut query.relation, query.output.iter().map(|column| column.id));

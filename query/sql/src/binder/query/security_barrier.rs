@@ -1,7 +1,7 @@
 //! Security barriers: no function of a query gets values of the rows that a policy or a view hides.
 //!
 //! The optimizers move conditions down and across joins, and an error or a routine could reveal their arguments. Nothing moves
-//! below a limit, so a barrier is a limit that no relation reaches. That also ends push-down. So [`relax_barriers`] removes it if
+//! below a limit, so a barrier is a limit that no relation reaches. That also ends push-down. So [`BoundQuery::relax_barriers`] removes it if
 //! all that could move is *leakproof*, and else copies the leakproof conditions below it, where they exclude chunks.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,8 @@ use datafusion::common::ScalarValue;
 
 use crate::{
     binder::tree::{
-        Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind, comparison_of,
+        BoundQuery, Cast, JoinKind, Limit, Relation, Scalar, ScalarKind, SubqueryKind,
+        comparison_of,
     },
     pg_types::{catalog::catalog, pg_type::PgType},
 };
@@ -53,11 +54,13 @@ fn below_barrier(relation: &Relation) -> Option<&Relation> {
     is_barrier.then_some(&limit.input)
 }
 
-/// Relaxes the barriers of a whole query. Those within shared relations stay.
-pub(super) fn relax_barriers(relation: &mut Relation) {
-    let region = QueryRegion::of(relation, false);
-    if region.barriers > 0 {
-        region.relax(relation, Vec::new());
+impl BoundQuery {
+    /// Relaxes the barriers, apart from those within shared relations. A second call could drop one that the first has found necessary.
+    pub fn relax_barriers(&mut self) {
+        let region = QueryRegion::of(&self.relation, false);
+        if region.barriers > 0 {
+            region.relax(&mut self.relation, Vec::new());
+        }
     }
 }
 

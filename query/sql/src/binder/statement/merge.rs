@@ -4,7 +4,7 @@
 //! MERGE INTO t USING s ON t.id = s.id WHEN MATCHED AND s.x = 0 THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.x)
 //!
 //! Map       c9 := CASE c8 WHEN 1 THEN s.id END, ...        new values of all columns
-//!   Filter  c8 IS NOT NULL
+//!   Filter  c8 IS NOT NULL                                  unless each row gets an action
 //!     Map   c8 := CASE WHEN row id IS NOT NULL AND s.x = 0 THEN 0 WHEN row id IS NULL THEN 1 END
 //!       Left Join  s, t with row ids, on t.id = s.id
 //! ```
@@ -188,6 +188,12 @@ impl Binder<'_> {
             on => vec![on],
         };
         let join = Relation::Join(Box::new(Join { left: source, right: target, kind, conditions }));
+        let spares_rows = [true, false].into_iter().any(|is_matched| {
+            let own = whens.iter().filter(|when| when.is_matched == is_matched);
+            (is_matched || kind == JoinKind::Left)
+                && (own.clone().all(|when| when.predicate.is_some())
+                    || own.clone().any(|when| when.kind == MergeKind::Nothing))
+        });
         let number = self.add_column(Origin::Input, None);
         let mut writes = Vec::new();
         let mut branches = Vec::with_capacity(whens.len());
@@ -211,7 +217,7 @@ impl Binder<'_> {
         let numbered =
             Relation::Map { input: Box::new(ordered(join, order)), add: vec![(number, numbers)] };
         let is_changed = boolean(ScalarKind::IsNotNull(Box::new(column(number, PgType::INT4))));
-        let input = Box::new(filter(numbered, Some(is_changed)));
+        let input = Box::new(filter(numbered, spares_rows.then_some(is_changed)));
         let mut output = outputs_of(table);
         let mut add = Vec::with_capacity(output.len());
         for (at, old) in outputs_of(table).into_iter().enumerate() {

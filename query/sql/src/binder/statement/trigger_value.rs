@@ -21,7 +21,7 @@ impl Binder<'_> {
     /// Binds the value for the column at the position `target`, or else a WHEN condition. The query reads all columns of NEW,
     /// followed by those of OLD. Also returns the literals of dates and times.
     pub fn bind_trigger_value(
-        mut self,
+        &mut self,
         table: &Arc<TableDefinition>,
         value: &Expr,
         target: Option<usize>,
@@ -30,7 +30,7 @@ impl Binder<'_> {
         let bound = self.trigger_query(table, value, target);
         let bound =
             bound.map_err(|error| error.without_place().into_error(self.environment.text))?;
-        Ok((bound, self.temporal_literals.map(RefCell::into_inner).unwrap_or_default()))
+        Ok((bound, self.temporal_literals.take().map(RefCell::into_inner).unwrap_or_default()))
     }
 
     fn trigger_query(
