@@ -15,10 +15,10 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 
 use sqlparser::{
     ast::{
-        CastKind, DataType, Expr, Statement as Ast, TypedString, UnaryOperator, Value,
-        ValueWithSpan,
+        CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+        Statement as Ast, TypedString, UnaryOperator, Value, ValueWithSpan,
     },
-    tokenizer::Location,
+    tokenizer::{Location, Token},
 };
 
 pub use self::literal_list::array_in_list;
@@ -27,7 +27,7 @@ use self::{
     literal_places::walk_values,
 };
 use super::{
-    byte_position, fold,
+    byte_position, fold, lex, table_name,
     tree_walk::{walk_expressions, walk_expressions_mut},
 };
 use crate::{
@@ -37,6 +37,16 @@ use crate::{
 
 /// Greatest number of literals that become parameters.
 const LITERALS_MAX: usize = 256;
+/// The built-in functions that take any number of values of any type.
+const ANY_FUNCTIONS: [&str; 7] = [
+    "concat",
+    "concat_ws",
+    "format",
+    "json_build_array",
+    "json_build_object",
+    "jsonb_build_array",
+    "jsonb_build_object",
+];
 /// Stands for a literal in a masked text.
 const MASK: char = '\0';
 
@@ -54,7 +64,7 @@ struct ShapeLiteral {
     bytes: Range<usize>,
     /// Value without quotes; that of a number includes its sign.
     text: String,
-    /// Type of a number; `None` for a quoted literal and for a list.
+    /// `None` if its use determines it.
     pg_type: Option<PgType>,
     list: Option<ListShape>,
 }
@@ -66,6 +76,8 @@ pub enum LiteralReach {
     Filters,
     /// Also those of select lists, VALUES, joins, calls, and the outermost LIMIT and OFFSET.
     AllValues,
+    /// Also the quoted arguments of built-in functions.
+    Arguments,
 }
 
 impl ShapeLiterals {
@@ -76,7 +88,9 @@ impl ShapeLiterals {
         // The walk reaches a literal after the sign or the word `interval` that belongs to it.
         let mut visited = None;
         let mut lists: Vec<RangeInclusive<Location>> = Vec::new();
+        let mut texts = Vec::new();
         let walked = walk_values(statement, reach, |expr| {
+            texts.extend(texts_of_any_type(expr));
             if let Some(literal) = read_list(expr, sql) {
                 lists.extend(literal.list.as_ref().map(|list| literal.start..=list.last));
                 literals.push(literal);
@@ -88,6 +102,9 @@ impl ShapeLiterals {
             }
             break_if(literals.len() > LITERALS_MAX)
         });
+        for literal in literals.iter_mut().filter(|own| texts.contains(&own.start)) {
+            literal.pg_type.get_or_insert(PgType::TEXT);
+        }
         literals.sort_unstable_by_key(|literal| literal.bytes.start);
         let are_apart =
             literals.array_windows().all(|[one, next]| one.bytes.end <= next.bytes.start);
@@ -179,9 +196,13 @@ impl ShapeLiteral {
         let start = value.span.start;
         let (before, rest) = sql.split_at_checked(byte_position(sql, start)? - 1)?;
         let (text, pg_type) = read_token(expr, value)?;
-        let written = match pg_type {
+        let standard = match pg_type {
             Some(_) => text.trim_start_matches('-').to_owned(),
             None => standard_literal(&text),
+        };
+        let length = match rest.starts_with(&standard) {
+            true => standard.len(),
+            false => length_of_quoted(&text, sql, before.len(), value.span.end)?,
         };
         let is_plain = match expr {
             // The fields and the precision of an interval change how its text is read.
@@ -198,14 +219,8 @@ impl ShapeLiteral {
             }
             _ => true,
         };
-        let bytes = before.len()..before.len() + written.len();
-        (is_plain && rest.starts_with(&written)).then_some(Self {
-            start,
-            bytes,
-            text,
-            pg_type,
-            list: None,
-        })
+        let bytes = before.len()..before.len() + length;
+        is_plain.then_some(Self { start, bytes, text, pg_type, list: None })
     }
 }
 
@@ -213,7 +228,9 @@ impl ShapeLiteral {
 fn read_token(expr: &Expr, token: &ValueWithSpan) -> Option<(String, Option<PgType>)> {
     let is_negated = matches!(expr, Expr::UnaryOp { .. });
     match &token.value {
-        Value::SingleQuotedString(text) if !is_negated => Some((text.clone(), None)),
+        Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) if !is_negated => {
+            Some((text.clone(), None))
+        }
         Value::Number(digits, false) if !digits.contains('_') => {
             let text = if is_negated { format!("-{digits}") } else { digits.clone() };
             let pg_type = number_type(&text);
@@ -222,6 +239,30 @@ fn read_token(expr: &Expr, token: &ValueWithSpan) -> Option<(String, Option<PgTy
         }
         _ => None,
     }
+}
+
+/// Returns the number of bytes with which a text was written in any form of quotes; `None` if it does not stand at this place.
+fn length_of_quoted(text: &str, sql: &str, start: usize, end: Location) -> Option<usize> {
+    let (written, mut tokens) = (sql.get(start..byte_position(sql, end)? - 1)?, Vec::new());
+    lex(written, &mut tokens).ok()?;
+    let [only] = tokens.as_slice() else { return None };
+    matches!(&only.token, Token::SingleQuotedString(own) | Token::EscapedStringLiteral(own) if own == text)
+        .then_some(written.len())
+}
+
+/// Returns the starts of the literals that a call takes as `any`. It reads a quoted one as text, but gives a parameter no type.
+fn texts_of_any_type(expr: &Expr) -> Vec<Location> {
+    let Expr::Function(Function { name, args: FunctionArguments::List(list), .. }) = expr else {
+        return Vec::new();
+    };
+    if !table_name(name).is_ok_and(|(_, own)| ANY_FUNCTIONS.contains(&own.as_str())) {
+        return Vec::new();
+    }
+    let start = |argument: &FunctionArg| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(own))) => Some(own.span.start),
+        _ => None,
+    };
+    list.args.iter().filter_map(start).collect()
 }
 
 /// Returns the token of an expression that the binder reads as one literal.

@@ -91,17 +91,20 @@ impl StatementShapes<'_> {
             let is_valid =
                 |entry: &Arc<CachedStatement>| entry.is_valid_in(&frame.snapshot.image.catalog);
             let filters = self.without(LiteralReach::Filters);
-            let variant = &filters.unwrap_or(&self.whole).key;
-            if let Some(shape) = self.without(LiteralReach::AllValues)
-                && shape.key.is_short()
-                && shape.key != *variant
-                && !self.cache.entries.get(&shape.key).as_ref().is_some_and(is_valid)
-                && self.note_sighting(&shape.key, variant) == Some(false)
-                && (ShapeCompiler { shapes: self, shape, has_all_values: true })
-                    .keep(frame, kind)
-                    .await
-            {
-                return;
+            let mut variant = &filters.unwrap_or(&self.whole).key;
+            for reach in [LiteralReach::AllValues, LiteralReach::Arguments] {
+                let Some(shape) = self.without(reach) else { continue };
+                if shape.key.is_short()
+                    && shape.key != *variant
+                    && !self.cache.entries.get(&shape.key).as_ref().is_some_and(is_valid)
+                    && self.note_sighting(&shape.key, variant) == Some(false)
+                    && (ShapeCompiler { shapes: self, shape, has_all_values: true })
+                        .keep(frame, kind)
+                        .await
+                {
+                    return;
+                }
+                variant = &shape.key;
             }
             for shape in [filters, Some(&self.whole)] {
                 let Some(shape) = shape.filter(|own| own.key.is_short()) else { continue };
@@ -313,8 +316,8 @@ impl ShapeCompiler<'_> {
             return Ok(None);
         };
         let parameters = change.bound.parameters.clone();
-        // A plan gains by literals, and rows of literals need none.
-        let needs_programs = self.has_all_values || is_literal_insert(ast);
+        // Rows of literals need no plan.
+        let needs_programs = is_literal_insert(ast);
         if change
             .bound
             .parts_mut()

@@ -1,9 +1,10 @@
 //! The shapes of a statement, which are its keys in the cache. The first one with an entry counts.
 //!
 //! ```text
-//! whole        SELECT f(7) FROM t WHERE id > 3 LIMIT 5
-//! filters      SELECT f(7) FROM t WHERE id > ? LIMIT 5     only without parameters
-//! all values   SELECT f(?) FROM t WHERE id > ? LIMIT ?     compiled once two texts have differed in these
+//! whole        SELECT left('a', 7) FROM t WHERE id > 3 LIMIT 5
+//! filters      SELECT left('a', 7) FROM t WHERE id > ? LIMIT 5     only without parameters
+//! all values   SELECT left('a', ?) FROM t WHERE id > ? LIMIT ?     compiled once two texts have differed in these
+//! arguments    SELECT left(?, ?)   FROM t WHERE id > ? LIMIT ?     likewise
 //! ```
 
 use std::{
@@ -168,6 +169,7 @@ pub(crate) struct StatementShapes<'a> {
     pub(super) whole: StatementShape,
     filters: OnceLock<Option<StatementShape>>,
     all_values: OnceLock<Option<StatementShape>>,
+    arguments: OnceLock<Option<StatementShape>>,
     /// True for a text of a routine or a constraint, whose literals never change.
     is_fixed: bool,
     transaction_start: i64,
@@ -230,6 +232,7 @@ impl<'a> StatementShapes<'a> {
             whole: StatementShape { key, literals: None },
             filters: OnceLock::new(),
             all_values: OnceLock::new(),
+            arguments: OnceLock::new(),
             is_fixed: true,
             transaction_start: 0,
         }
@@ -249,6 +252,7 @@ impl<'a> StatementShapes<'a> {
             LiteralReach::Filters if !whole.parameters.is_empty() => return None,
             LiteralReach::Filters => &self.filters,
             LiteralReach::AllValues => &self.all_values,
+            LiteralReach::Arguments => &self.arguments,
         };
         let compute = || {
             let literals = ShapeLiterals::of(self.ast, self.sql, reach)?;
@@ -275,7 +279,8 @@ impl<'a> StatementShapes<'a> {
         catalog: &Catalog,
         is_wanted: fn(&CachedStatement) -> bool,
     ) -> Option<(&StatementShape, StatementHit)> {
-        let masked = [LiteralReach::Filters, LiteralReach::AllValues].into_iter();
+        let masked =
+            [LiteralReach::Filters, LiteralReach::AllValues, LiteralReach::Arguments].into_iter();
         let mut all =
             std::iter::once(&self.whole).chain(masked.filter_map(|reach| self.without(reach)));
         let (shape, entry) = all.find_map(|shape| {

@@ -226,3 +226,39 @@ fn literals_of_do_update_and_returning_are_values_and_those_of_the_target_are_no
     assert!(twins.has_programs(&upsert("0", 9)));
     assert!(!twins.has_programs(&upsert("1", 9)));
 }
+
+#[test]
+fn escapes_and_the_quoted_arguments_of_functions_share_an_entry() {
+    let mut twins = TwinSessions::with_own(&[
+        "CREATE TABLE t (id serial PRIMARY KEY, name text, doc jsonb DEFAULT '{}', tags text[], n float8)",
+        "INSERT INTO t (name) SELECT 'n\\' || generate_series(1, 9)",
+    ]);
+    let mut bound_again = Vec::new();
+    for statement in [
+        "UPDATE t SET doc = jsonb_set(doc, '{a}', '#') WHERE id = # RETURNING doc",
+        "UPDATE t SET tags = array_append(tags, 't#') WHERE id = 1 RETURNING tags",
+        "UPDATE t SET doc = jsonb_build_object('k', '#', 'n', #) WHERE id = # RETURNING doc",
+        "UPDATE t SET doc = E'{\"a\": \"\\\\\\\\#\"}' WHERE id = # RETURNING doc",
+        "INSERT INTO t (name) VALUES (E'ä\\n#''') RETURNING id, name",
+        "INSERT INTO t (name) SELECT * FROM jsonb_to_recordset('[{\"a\": \"#\"}]') r (a text) RETURNING name",
+        "INSERT INTO t (name, n) SELECT name, # FROM t WHERE id = # RETURNING n",
+        "SELECT id FROM t WHERE name = E'n\\\\#'",
+        "SELECT id FROM t WHERE name = $x$n\\#$x$ OR name = concat('n', '#')",
+        "SELECT format('%s|%L', '#', '#'), to_char(id, '0#'), pg_typeof('a') FROM t WHERE id = 1",
+        "SELECT id, count(*) FROM t WHERE id < 3 GROUP BY 1 HAVING count(*) < # ORDER BY 1",
+        "SELECT 't'::regclass, #",
+        "SELECT pg_notify('channel', '#')",
+    ] {
+        for number in 1..=6 {
+            let sql = statement.replace('#', &number.to_string());
+            let (output, [bindings, _]) = twins.count_steps(&sql);
+            assert!(!output.contains("ERROR"), "{sql}: {output}");
+            bound_again.extend((number == 6 && bindings > 0).then_some((sql, bindings)));
+        }
+    }
+    assert_eq!(bound_again, []);
+    for invalid in ["jsonb_set(doc, '{a}', '{')", "jsonb_set(doc, '{', '1')"] {
+        let sql = format!("UPDATE t SET doc = {invalid} WHERE id = 99 RETURNING doc");
+        assert!(twins.both(&sql).contains("22P02"), "{sql}");
+    }
+}

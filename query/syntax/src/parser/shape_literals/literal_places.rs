@@ -3,8 +3,8 @@
 use std::{ops::ControlFlow, ptr};
 
 use sqlparser::ast::{
-    Distinct, Expr, Function, GroupByExpr, LimitClause, OrderByKind, Query, Select, SelectItem,
-    Statement as Ast, Value,
+    DataType, Distinct, Expr, Function, GroupByExpr, LimitClause, OrderByKind, Query, Select,
+    SelectItem, Statement as Ast, Value, ValueWithSpan,
 };
 
 use super::{LiteralReach, literal_in};
@@ -13,10 +13,10 @@ use crate::{
         change_in, table_name,
         tree_walk::{WalkStep, walk},
     },
-    pg_types::catalog::catalog,
+    pg_types::{catalog::catalog, type_names::named_type},
 };
 
-/// Built-in functions whose quoted arguments are data. Those of others may be formats or names, or have no type as parameters.
+/// Built-in functions whose quoted arguments are always data. Those of others may be formats or names, on which plans depend.
 const DATA_FUNCTIONS: [&str; 9] = [
     "btrim",
     "decode",
@@ -28,7 +28,9 @@ const DATA_FUNCTIONS: [&str; 9] = [
     "unnest",
     "upper",
 ];
-const SEQUENCE_FUNCTIONS: [&str; 3] = ["currval", "nextval", "setval"];
+/// Functions whose quoted arguments are never data.
+const NAMING_FUNCTIONS: [&str; 5] =
+    ["currval", "nextval", "pg_collation_for", "pg_typeof", "setval"];
 
 /// The surroundings of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +40,10 @@ enum LiteralPlace {
     Assignment,
     /// Any other value.
     Value,
-    /// A place in which only numbers and literals with a type are values.
+    /// An argument of a built-in function.
     Argument,
+    /// A place in which only numbers and literals with a type are values.
+    Typed,
     /// A place in which a number names a column, or an expression must equal another one.
     Fixed,
 }
@@ -54,7 +58,7 @@ pub(super) fn walk_values(
     reach: LiteralReach,
     mut visit: impl FnMut(&Expr) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    use LiteralPlace::{Argument, Assignment, Condition, Fixed};
+    use LiteralPlace::{Argument, Assignment, Condition, Fixed, Typed};
     let mut clauses = ClauseStarts::default();
     clauses.add_change(statement);
     let mut open = Vec::new();
@@ -73,8 +77,9 @@ pub(super) fn walk_values(
                 open.push(place);
                 let is_visited = match place {
                     Condition | Assignment => true,
-                    Argument if has_no_type(expr) => false,
-                    LiteralPlace::Value | Argument => reach == LiteralReach::AllValues,
+                    Argument if has_no_type(expr) => reach == LiteralReach::Arguments,
+                    Typed if has_no_type(expr) => false,
+                    LiteralPlace::Value | Argument | Typed => reach != LiteralReach::Filters,
                     Fixed => false,
                 };
                 if is_visited {
@@ -94,7 +99,12 @@ impl LiteralPlace {
         match (self, expr) {
             (Self::Fixed, _) => self,
             (_, Expr::Function(function)) => self.within_call(function),
-            (Self::Value, Expr::Tuple(_)) => Self::Argument,
+            (Self::Value | Self::Argument, Expr::Tuple(_)) => Self::Typed,
+            (_, Expr::Cast { expr, data_type, .. })
+                if has_no_type(expr) && names_object(data_type) =>
+            {
+                Self::Fixed
+            }
             _ => self,
         }
     }
@@ -102,10 +112,10 @@ impl LiteralPlace {
     fn within_call(self, function: &Function) -> Self {
         let Ok((_, name)) = table_name(&function.name) else { return Self::Fixed };
         match name.as_str() {
-            name if SEQUENCE_FUNCTIONS.contains(&name) => Self::Argument,
+            name if NAMING_FUNCTIONS.contains(&name) => Self::Typed,
             _ if self == Self::Condition => self,
             _ if function.over.is_some() || !function.within_group.is_empty() => Self::Fixed,
-            "row" => Self::Argument,
+            "row" => Self::Typed,
             name if DATA_FUNCTIONS.contains(&name) || catalog().procedures(name).is_empty() => {
                 Self::Value
             }
@@ -161,20 +171,36 @@ impl ClauseStarts {
         {
             self.add(keys, LiteralPlace::Fixed);
             self.fix_outputs(select);
-            self.add(
-                select.having.iter().filter(|_| !keys.iter().all(is_name)),
-                LiteralPlace::Fixed,
-            );
+            let are_names = keys.iter().all(|key| is_name(output_at(select, key).unwrap_or(key)));
+            self.add(select.having.iter().filter(|_| !are_names), LiteralPlace::Fixed);
         }
     }
 
     fn fix_outputs(&mut self, select: &Select) {
-        let outputs = select.projection.iter().filter_map(|item| match item {
-            SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
-            _ => None,
-        });
-        self.add(outputs, LiteralPlace::Fixed);
+        self.add(select.projection.iter().filter_map(value_of), LiteralPlace::Fixed);
     }
+}
+
+const fn value_of(item: &SelectItem) -> Option<&Expr> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
+}
+
+/// Returns the output that a number stands for.
+fn output_at<'a>(select: &'a Select, key: &Expr) -> Option<&'a Expr> {
+    let Expr::Value(ValueWithSpan { value: Value::Number(digits, _), .. }) = key else {
+        return None;
+    };
+    let outputs: Vec<_> = select.projection.iter().map(value_of).collect::<Option<_>>()?;
+    outputs.get(digits.parse::<usize>().ok()?.checked_sub(1)?).copied()
+}
+
+/// Returns true for a type such as `regclass`.
+fn names_object(data_type: &DataType) -> bool {
+    let entry = named_type(data_type).ok().and_then(|own| catalog().type_entry(own.oid));
+    entry.is_some_and(|own| own.name.starts_with("reg"))
 }
 
 const fn is_name(expr: &Expr) -> bool {
