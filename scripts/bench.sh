@@ -20,7 +20,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   rtabench the queries of RTABench, from a checkout of it that the first option names
   keys     reads and writes of ordinary tables by keys and indexes, and other spellings of some loads
   scale    processor time on 1 to 48 data nodes, and many large queries at once
-  ageing   rate and memory of a table after a million updates or jobs
+  ageing   rate and memory of a table after millions of updates or jobs
   tpcb     pgbench's built-in transactions, with 16 clients over three access nodes
   soak     memory of each node during ten minutes of single rows
   large    peak memory of each node for a COPY of 5 GB and UPDATEs of 10 million rows

@@ -1,6 +1,7 @@
-"""Compares the rate and the memory of a new table with those after a million updates, or after a million jobs of a queue.
+"""Compares the rate and the memory of a new table with those after millions of updates, or after millions of jobs of a queue.
 
-These changes come in a burst of batches. The load is measured right after it, and again once its deleted rows are purged.
+These changes come in batches, and the memory is read after each round of a million. The load is measured right after the last one, and again
+once its deleted rows are purged.
 """
 
 import argparse
@@ -39,34 +40,43 @@ LOADS = {
 
 
 def measure(server: servers.RunningServer, load: AgeingLoad, seconds: int) -> tuple[float, int]:
-    """Returns the rate of a load, and then the resident memory of the largest node in MiB."""
+    """Returns the rate of a load, and then the memory."""
     rate = load.script.run(server, seconds).rate
     server.expect("SELECT count(*) FROM t", (1000,))
-    return rate, max(map(resident_mib, servers.read_endpoints(server.directory, "pid").values()))
+    return rate, largest_mib(server)
+
+
+def largest_mib(server: servers.RunningServer) -> int:
+    """Returns the resident memory of the largest node."""
+    return max(map(resident_mib, servers.read_endpoints(server.directory, "pid").values()))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/bench.sh ageing", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=LOADS, metavar="LOAD", help="run these: %(choices)s")
     parser.add_argument("--seconds", type=page.positive, default=60, help="length of each measurement (default: %(default)s)")
-    parser.add_argument("--changes", type=page.positive, default=1_000_000, help="updates or jobs in between (default: %(default)s)")
+    parser.add_argument("--changes", type=page.positive, default=1_000_000, help="updates or jobs of a round (default: %(default)s)")
+    parser.add_argument("--rounds", type=page.positive, default=5, help="rounds in between (default: %(default)s)")
     options = parser.parse_args()
     servers.clean_up_on_sigterm()
-    titles = ["Load", "New, each second", "Right after", "Ratio", "Aged", "Ratio", "New, MiB", "Right after", "Aged"]
+    titles = ["Load", "New, each second", "Right after", "Ratio", "Aged", "Ratio", "New, MiB", "After each round", "Right after", "Aged"]
     print(page.format_table(titles, [], text_columns=1), end="")
     for name in options.only or LOADS:
         with ExitStack() as cleanup:
             server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup)
             server.execute("CREATE TABLE t (id bigserial PRIMARY KEY, n int)", "INSERT INTO t (n) SELECT 0 FROM generate_series(1, 1000)")
             new, new_mib = measure(server, LOADS[name], options.seconds)
-            for done in range(0, options.changes, BATCH_ROWS):
-                server.execute(*(statement.format(first=1 + done % 1000) for statement in LOADS[name].batch))
+            round_mibs = []
+            for _ in range(options.rounds):
+                for done in range(0, options.changes, BATCH_ROWS):
+                    server.execute(*(statement.format(first=1 + done % 1000) for statement in LOADS[name].batch))
+                round_mibs.append(str(largest_mib(server)))
             after, after_mib = measure(server, LOADS[name], options.seconds)
             if options.seconds < PURGE_SECONDS:
                 LOADS[name].script.run(server, PURGE_SECONDS - options.seconds)
             aged, aged_mib = measure(server, LOADS[name], options.seconds)
         rates = f"{new:,.0f} | {after:,.0f} | {after / new:.2f} | {aged:,.0f} | {aged / new:.2f}"
-        print(f"| {name} | {rates} | {new_mib} | {after_mib} | {aged_mib} |", flush=True)
+        print(f"| {name} | {rates} | {new_mib} | {', '.join(round_mibs)} | {after_mib} | {aged_mib} |", flush=True)
 
 
 if __name__ == "__main__":

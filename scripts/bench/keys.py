@@ -49,6 +49,13 @@ SCHEMA = [
     """CREATE FUNCTION name_of(k int) RETURNS text LANGUAGE plpgsql STABLE AS $$ BEGIN
        RETURN (SELECT name FROM customers WHERE id = k); END $$""",
     """CREATE PROCEDURE raise_total(k int) LANGUAGE plpgsql AS $$ BEGIN UPDATE orders SET total = total + 1 WHERE id = k; END $$""",
+    "CREATE TABLE profiles (id int PRIMARY KEY, tenant int, name text, updated timestamptz)",
+    "INSERT INTO profiles SELECT n, 1, 'old' FROM generate_series(1, 50000) n",
+    "CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.updated := now(); RETURN NEW; END $$",
+    "CREATE TRIGGER touch BEFORE UPDATE ON profiles FOR EACH ROW EXECUTE FUNCTION touch()",
+    "ALTER TABLE profiles ENABLE ROW LEVEL SECURITY",
+    "CREATE POLICY own ON profiles USING (tenant = current_setting('app.tenant')::int)",
+    "CREATE ROLE tenant IN ROLE pg_read_all_data, pg_write_all_data",
     "ANALYZE",
 ]
 
@@ -94,6 +101,16 @@ LOADS = [
     KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
     KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET total = total + 1 WHERE id = :k AND total >= 0;\nCOMMIT"),
     KeyLoad("a block with an UPDATE by `lower(email)`", "BEGIN;\nUPDATE customers SET name = 'new' WHERE lower(email) = 'user:k@example.com';\nCOMMIT"),
+    KeyLoad("a block with an UPDATE from VALUES",
+            "BEGIN;\nUPDATE orders o SET total = v.total FROM (VALUES (:k, 1)) v (id, total) WHERE o.id = v.id;\nCOMMIT"),
+    KeyLoad("a block with a MERGE that updates",
+            "BEGIN;\nMERGE INTO orders o USING (VALUES (:k)) v (id) ON o.id = v.id "
+            "WHEN MATCHED THEN UPDATE SET total = total + 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id);\nCOMMIT"),
+    KeyLoad("a block with an UPDATE under row security, whose trigger sets the time",
+            "\\set id random(1, 50000)\nBEGIN;\nSET LOCAL ROLE tenant;\nSET LOCAL app.tenant = 1;\n"
+            "UPDATE profiles SET name = 'new' WHERE id = :id;\nCOMMIT"),
+    KeyLoad("a row by EXECUTE",
+            "\\if :round = 1\nPREPARE find (int) AS SELECT * FROM customers WHERE id = $1;\n\\endif\nEXECUTE find (:k)"),
     KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
     KeyLoad("two rows by an OR of two indexes", "SELECT * FROM customers WHERE id = :k / 2 OR lower(email) = 'user:k@example.com'"),
     KeyLoad("the 10 rows after a pair of values", "SELECT * FROM orders WHERE (customer, id) > (:k / 20, :k) ORDER BY customer, id LIMIT 10"),
