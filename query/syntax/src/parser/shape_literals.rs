@@ -132,6 +132,13 @@ impl ShapeLiterals {
         self.all.iter().map(|literal| literal.pg_type).collect()
     }
 
+    /// Returns the names of the functions that must have no overloads, since a quoted literal was declared as text for them.
+    #[must_use]
+    pub fn assumed_built_ins(&self) -> &'static [&'static str] {
+        let has_texts = self.all.iter().any(|literal| literal.pg_type == Some(PgType::TEXT));
+        if has_texts { &ANY_FUNCTIONS } else { &[] }
+    }
+
     /// Returns the value of each literal, for the input function of its type.
     pub fn texts(&self) -> impl ExactSizeIterator<Item = &str> {
         self.all.iter().map(|literal| literal.text.as_str())

@@ -19,7 +19,7 @@ use hypertide_sql::{
         statement::is_literal_insert,
         tree::{BoundQuery, Scalar},
     },
-    parser::LiteralReach,
+    parser::{LiteralReach, ShapeLiterals},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 use sqlparser::ast::Statement as Ast;
@@ -160,7 +160,11 @@ impl ShapeCompiler<'_> {
     /// Creates the entry of the shape. Returns true if it is compiled.
     async fn keep(&self, frame: &Frame, kind: StatementKind<'_>) -> bool {
         let frame = &frame.for_cache();
-        let compiled = match (self.shapes.tree_of(self.shape).as_deref(), kind) {
+        let mut built_ins = self.shape.literals.iter().flat_map(ShapeLiterals::assumed_built_ins);
+        let has_overload = built_ins
+            .any(|name| frame.snapshot.image.catalog.routines_named(name).next().is_some());
+        let tree = self.shapes.tree_of(self.shape).filter(|_| !has_overload);
+        let compiled = match (tree.as_deref(), kind) {
             (None, _) => Ok(None),
             (Some(ast), StatementKind::Query(values)) => {
                 self.compile_query(frame, ast, values).await

@@ -76,7 +76,9 @@ impl PartPlace<'_> {
     /// Keeps a part without slots.
     pub(crate) fn keep<T: Any + Send + Sync>(self, value: T) -> Arc<T> {
         let value = Arc::new(value);
-        self.insert(self.entry_of(Some(Arc::<T>::clone(&value))));
+        if self.key.is_some() {
+            self.insert(self.entry_of(Some(Arc::<T>::clone(&value))));
+        }
         value
     }
 

@@ -262,3 +262,21 @@ fn escapes_and_the_quoted_arguments_of_functions_share_an_entry() {
         assert!(twins.both(&sql).contains("22P02"), "{sql}");
     }
 }
+
+#[test]
+fn a_quoted_literal_still_chooses_the_overload_of_a_user() {
+    let mut twins = TwinSessions::with_own(&[
+        "CREATE TABLE t (id int PRIMARY KEY, shown text)",
+        "INSERT INTO t VALUES (1)",
+    ]);
+    let update = |n| format!("UPDATE t SET shown = concat(id, '{n}') WHERE id = 1 RETURNING shown");
+    for n in 1..6 {
+        assert!(twins.both(&update(n)).contains(&format!("\n1{n}\n")));
+    }
+    twins.both("CREATE FUNCTION concat(int, int) RETURNS text RETURN ($1 + $2)::text");
+    for n in 1..6 {
+        assert!(twins.both(&update(n)).contains(&format!("\n{}\n", n + 1)));
+        let count = twins.both(&format!("SELECT id FROM t WHERE concat(id, '{n}') = shown"));
+        assert_eq!(count, "id\n1\nSELECT 1\n");
+    }
+}
