@@ -330,7 +330,7 @@ const LONG: [&str; 5] = [
      (select 1 from generate_series(1, 270000) b(y) where a.x < b.y) order by 1 desc limit 1000",
     "select count(*) from generate_series(1, 1000000) a(x), generate_series(1, 1000000) b(y)",
     "select count(*) from generate_series(1, 1000000) a(x) join generate_series(1, 1000000) b(y) \
-     on a.x % 2 = b.y % 2 and a.x * b.y < 0",
+     on a.x % 2 = b.y % 2 and a.x + b.y < 0",
     "with recursive t(n) as (select 1 union all select n + 1 from t) select count(*) from t",
     "select x * y from generate_series(1, 100000) a(x), generate_series(1, 100000) b(y) order by 1",
 ];

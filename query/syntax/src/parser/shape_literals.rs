@@ -139,6 +139,12 @@ impl ShapeLiterals {
         if has_texts { &ANY_FUNCTIONS } else { &[] }
     }
 
+    /// Returns true unless each literal is one number.
+    #[must_use]
+    pub fn has_texts(&self) -> bool {
+        self.all.iter().any(|literal| literal.pg_type.is_none_or(|own| own == PgType::TEXT))
+    }
+
     /// Returns the value of each literal, for the input function of its type.
     pub fn texts(&self) -> impl ExactSizeIterator<Item = &str> {
         self.all.iter().map(|literal| literal.text.as_str())

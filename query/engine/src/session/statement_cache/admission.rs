@@ -190,8 +190,11 @@ impl ShapeCompiler<'_> {
         entry.take_slots_of(frame);
         // The functions of a constraint run with the rights of another role than its statement.
         let may_call = entry.functions.is_empty() || self.shape.key.kind != TextKind::Constraint;
+        // The binder may warn of a format only because it is a parameter.
+        let may_warn = self.shape.literals.as_ref().is_none_or(|own| !own.has_texts());
+        let is_fit = may_call && (may_warn || !entry.has_warnings());
         if let Some(compiled) =
-            compiled.filter(|_| may_call && frame.catalog_use() < CatalogUse::Content)
+            compiled.filter(|_| is_fit && frame.catalog_use() < CatalogUse::Content)
         {
             (entry.form, entry.parameters, entry.bound) = compiled;
             entry.uses_catalog = matches!(kind, StatementKind::Call | StatementKind::Change(_))

@@ -74,6 +74,8 @@ pub(crate) struct BindingContext {
     scope: CatalogScope,
     search_path: Option<String>,
     style: TextStyle,
+    /// A warning depends on its spelling.
+    zone_name: Option<String>,
     uses_caggs: bool,
     row_security: bool,
     /// Their names hide those of other tables.
@@ -88,6 +90,7 @@ impl BindingContext {
             scope: session.engine.scope(),
             search_path: session.settings.get("search_path").map(str::to_owned),
             style: session.settings.text_style(),
+            zone_name: session.settings.get("timezone").map(str::to_owned),
             uses_caggs: session.settings.on(USE_CAGGS),
             row_security: session.settings.on(ROW_SECURITY),
             transition_tables: transitions
@@ -104,6 +107,7 @@ impl BindingContext {
             scope: frame.engine.scope(),
             search_path: frame.facts.settings.get("search_path").map(str::to_owned),
             style: frame.text_style(),
+            zone_name: frame.facts.settings.get("timezone").map(str::to_owned),
             uses_caggs: false,
             row_security: frame.facts.settings.on(ROW_SECURITY),
             transition_tables: Vec::new(),
@@ -117,6 +121,7 @@ impl BindingContext {
             scope,
             search_path,
             style,
+            zone_name,
             uses_caggs: _,
             row_security: _,
             transition_tables: _,
@@ -125,6 +130,7 @@ impl BindingContext {
             && *scope == session.engine.scope()
             && search_path.as_deref() == session.settings.get("search_path")
             && *style == session.settings.text_style()
+            && zone_name.as_deref() == session.settings.get("timezone")
     }
 }
 
