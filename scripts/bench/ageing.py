@@ -56,7 +56,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=LOADS, metavar="LOAD", help="run these: %(choices)s")
     parser.add_argument("--seconds", type=page.positive, default=60, help="length of each measurement (default: %(default)s)")
     parser.add_argument("--changes", type=page.positive, default=1_000_000, help="updates or jobs of a round (default: %(default)s)")
-    parser.add_argument("--rounds", type=page.positive, default=5, help="rounds in between (default: %(default)s)")
+    parser.add_argument("--rounds", type=page.positive, default=4, help="rounds in between (default: %(default)s)")
     options = parser.parse_args()
     servers.clean_up_on_sigterm()
     titles = ["Load", "New, each second", "Right after", "Ratio", "Aged", "Ratio", "New, MiB", "After each round", "Right after", "Aged"]
