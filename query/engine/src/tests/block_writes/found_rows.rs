@@ -144,6 +144,30 @@ fn a_join_takes_its_rows_if_each_one_that_is_found_has_a_partner() {
 }
 
 #[test]
+fn a_merge_blocks_key_share_only_if_a_key_may_change() {
+    let cluster = Cluster::start(2);
+    let [mut session, mut other] = [0; 2].map(|_| cluster.session());
+    create(&cluster, &mut session);
+    for (action, answer) in [
+        ("UPDATE SET n = 1", "SELECT 1"),
+        ("UPDATE SET mail = 'new'", "55P03"),
+        ("DELETE", "55P03"),
+    ] {
+        let merge = format!(
+            "MERGE INTO t USING (VALUES (7)) v (id) ON t.id = v.id WHEN MATCHED THEN {action}"
+        );
+        // The first execution reads first, and later ones may take the row with their lookup.
+        for _ in 0..3 {
+            must(&cluster, &mut session, "BEGIN");
+            must(&cluster, &mut session, &merge);
+            let lock = cluster.run(&mut other, "SELECT FROM t WHERE id = 7 FOR KEY SHARE NOWAIT");
+            assert!(lock.contains(answer), "{action}: {lock}");
+            must(&cluster, &mut session, "ROLLBACK");
+        }
+    }
+}
+
+#[test]
 fn a_role_that_obeys_policies_takes_only_the_rows_that_it_sees() {
     let cluster = Cluster::start(3);
     let mut session = cluster.session();
