@@ -52,10 +52,15 @@ mod deletes;
 mod list;
 mod log;
 mod place_scope;
+mod row_table;
 mod run;
 
 pub(crate) use self::{
-    deletes::Deletes, list::Blob, log::DeleteLog, place_scope::ScopedPlaces, run::DeleteRun,
+    deletes::Deletes,
+    list::Blob,
+    log::{DeleteLog, RemainingDeletes},
+    place_scope::ScopedPlaces,
+    run::{DeleteRun, PackedRun},
 };
 pub use self::{list::Listed, place_scope::PlaceScope};
 

@@ -132,6 +132,8 @@ pub(super) fn write_in_place(
 ) -> Result<(), Error> {
     inner.check_open()?;
     check_in_use(inner, chunk, file)?;
+    let id = file.manifest().file;
+    let replaced = write.replaced.clone();
     let written =
         file.write(file.header().spec, Write { flushed: file.manifest().flushed, ..write })?;
     let (manifest, stored) = (written.manifest(), written.stored());
@@ -140,6 +142,10 @@ pub(super) fn write_in_place(
         file.publish(written);
         replicas.rewritten(chunk, stored);
     }
+    inner
+        .files
+        .caches()
+        .retire(replaced.into_iter().map(|segment| SegmentKey { file: id, segment }));
     save_manifest(inner, chunk, manifest)
 }
 

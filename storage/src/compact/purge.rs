@@ -18,7 +18,7 @@ use crate::{
         flush::FLUSH_RESERVE_BYTES,
     },
     tables::{Compressed, Compression, FileHeader},
-    tombstone::Deletes,
+    tombstone::{Deletes, RemainingDeletes},
 };
 
 /// A purge replaces at most one in this number of a chunk's bytes. Beyond that, a new file costs little more, and is compact.
@@ -38,6 +38,7 @@ impl Work<'_> {
             count: 0,
             compression: header.compression.clone(),
             compressed: header.manifest.compressed,
+            remaining: RemainingDeletes::default(),
         };
         let (mut added, mut charges) = (Vec::new(), Vec::new());
         let mut next = self.numbers.0;
@@ -65,13 +66,8 @@ impl Work<'_> {
         }
         let replaced = chosen.iter().map(|segment| segment.key().segment).collect();
         let first = Some(self.numbers.0);
-        self.replace_segments(Write {
-            first,
-            added,
-            replaced,
-            purged: Some(purged),
-            ..Write::to(header.manifest.flushed)
-        })?;
+        let write = Write { first, added, replaced, ..Write::to(header.manifest.flushed) };
+        self.replace_segments(write, purged)?;
         Ok(true)
     }
 
@@ -113,10 +109,14 @@ impl Work<'_> {
     }
 
     /// Writes the new segments together with the deletes that remain.
-    fn replace_segments(&self, write: Write) -> Result<(), Error> {
+    fn replace_segments(&self, write: Write, purged: PurgedRows) -> Result<(), Error> {
         let Self { inner, chunk, ref file, .. } = *self;
         let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let deletes = file.deletes().to_run(self.purged.next()..)?;
-        write_in_place(inner, chunk, file, Write { deletes, ..write })
+        let segments = file.segments();
+        let staying = segments.iter().map(|segment| segment.key());
+        let staying = staying.filter(|key| !write.replaced.contains(&key.segment));
+        let remaining = file.deletes().remaining_after(self.purged, staying)?;
+        let purged = Some(PurgedRows { remaining, ..purged });
+        write_in_place(inner, chunk, file, Write { purged, ..write })
     }
 }

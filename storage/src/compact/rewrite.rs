@@ -44,6 +44,9 @@ const MEMORY_PATIENCE: Duration = Duration::from_secs(4);
 const WASTE_FACTOR: u64 = 2;
 /// Unused space that every file may have, in bytes.
 const WASTE_BYTES_MIN: u64 = 1 << 20;
+/// Size with which a deleted row counts among the contents, beside its values. It is more than the stored size, since a new file has
+/// to index the deletes again.
+const DELETE_BYTES: u64 = 96;
 
 /// Time for which a requested rewrite waits for another one of the same chunk.
 pub(crate) const REWRITE_PATIENCE: Duration = Duration::from_secs(60);
@@ -139,8 +142,8 @@ pub(crate) fn shrink_wasteful(
     let Some(file) = inner.file(chunk)? else { return Ok(()) };
     let size = inner.files.size(chunk)?;
     let fits = |used| size <= used * WASTE_FACTOR + WASTE_BYTES_MIN;
-    // Deletes count by their memory, since a new file has to index them again.
-    let used = file.manifest().bytes + file.deletes_bytes() as u64;
+    let Manifest { bytes, deletes, .. } = file.manifest();
+    let used = bytes + deletes * DELETE_BYTES + file.deletes().listed_bytes() as u64;
     if fits(used) || fits(used + file.history_bytes()?) {
         return Ok(());
     }
@@ -343,13 +346,16 @@ impl<'a> Work<'a> {
         }
         draft.copy_others(file)?;
         let deletes = file.deletes();
-        draft.put_deletes(&deletes.to_run(self.purged.next()..)?)?;
+        deletes.runs_after(self.purged).try_for_each(|run| draft.put_deletes(&run?))?;
         let header = self.header(&draft, rewritten, deletes.cost(self.purged.next()..));
         let replaced = inner.files.install(chunk, draft, &header)?;
         {
             let mut replicas = inner.replicas();
             inner.files.switch(chunk, replaced);
             replicas.rewritten(chunk, stored(&header.manifest));
+        }
+        if !matches!(self.goal, Goal::Shrink) {
+            inner.files.caches().retire(self.segments.iter().map(|segment| segment.key()));
         }
         save_manifest(inner, chunk, header.manifest)
     }

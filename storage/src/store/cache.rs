@@ -1,5 +1,6 @@
 //! Bounded LRU caches for what was read from segments. Names of segments are never reused, and a segment never changes, so
-//! entries never need invalidation.
+//! entries never need invalidation. Those of replaced segments are dropped all the same, or a small table that changes all the time
+//! would fill every cache.
 //!
 //! - The cache of extents holds encoded bytes, not decoded blocks: the same memory holds many times the rows, and a hit still
 //!   saves the lookup in the file, the copy and the checksum. Only the decoding remains.
@@ -13,6 +14,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     hash::{Hash, Hasher},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use arrow::{
@@ -20,8 +22,9 @@ use arrow::{
     datatypes::SchemaRef,
 };
 use bytes::Bytes;
+use foldhash::HashSet;
 
-use super::indexes::SegmentIndexes;
+use super::{indexes::SegmentIndexes, lock};
 use crate::segment::SegmentKey;
 
 /// A single entry may take at most the budget divided by this number.
@@ -30,6 +33,9 @@ const SHARE: usize = 8;
 const LOOKUP_SHARE: usize = 8;
 /// Estimated memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 128;
+/// Time for which the entries of a replaced segment stay, since its scans may still add some. A sweep visits all entries, and this
+/// is also the least time between two.
+const SWEEP_DELAY: Duration = Duration::from_secs(2);
 
 /// Unique name of an extent: file, segment, number.
 pub(crate) type ExtentName = ([u8; 16], u64, usize);
@@ -57,6 +63,17 @@ pub(crate) struct StoreCaches {
     /// Decoded blocks, in their stored type.
     pub(crate) columns: LruCache<ColumnName, CachedColumn>,
     pub(crate) indexes: SegmentIndexes,
+    replaced: Mutex<ReplacedSegments>,
+}
+
+/// Segments whose entries are to be dropped.
+#[derive(Debug, Default)]
+struct ReplacedSegments {
+    /// Those that were replaced since the last sweep.
+    recent: HashSet<SegmentKey>,
+    /// Those for the next sweep.
+    due: HashSet<SegmentKey>,
+    swept: Option<Instant>,
 }
 
 impl StoreCaches {
@@ -69,7 +86,36 @@ impl StoreCaches {
             empty_blocks: LruCache::new(extent_bytes / 8),
             columns: LruCache::new(memory_bytes / LOOKUP_SHARE),
             indexes: SegmentIndexes::new(memory_bytes / LOOKUP_SHARE),
+            replaced: Mutex::default(),
         }
+    }
+
+    /// Records segments that new scans no longer read.
+    pub(crate) fn retire(&self, segments: impl Iterator<Item = SegmentKey>) {
+        lock(&self.replaced).recent.extend(segments);
+    }
+
+    /// Drops idle indexes, and the entries of the segments that were retired some time ago.
+    pub(crate) fn evict(&self, now: Instant) {
+        let gone = lock(&self.replaced).take_due(now);
+        self.indexes.evict(now, &gone);
+        if gone.is_empty() {
+            return;
+        }
+        self.extents.retain(|&(file, segment, _)| !gone.contains(&SegmentKey { file, segment }));
+        self.rows.retain(|name| !gone.contains(&name.segment));
+        self.empty_blocks.retain(|name| !gone.contains(&name.segment));
+        self.columns.retain(|(segment, ..)| !gone.contains(segment));
+    }
+}
+
+impl ReplacedSegments {
+    fn take_due(&mut self, now: Instant) -> HashSet<SegmentKey> {
+        if self.swept.is_some_and(|swept| now < swept + SWEEP_DELAY) {
+            return HashSet::default();
+        }
+        self.swept = Some(now);
+        std::mem::replace(&mut self.due, std::mem::take(&mut self.recent))
     }
 }
 
@@ -216,6 +262,16 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
                 stats.bytes -= entry.bytes;
                 entries.remove(&oldest);
             }
+        }
+    }
+
+    /// Drops the entries whose names fail a test.
+    fn retain(&self, stays: impl Fn(&K) -> bool) {
+        let mut state = self.lock();
+        let CacheState { entries, order, stats, .. } = &mut *state;
+        for (_, entry) in entries.extract_if(|name, _| !stays(name)) {
+            order.remove(&entry.placed);
+            stats.bytes -= entry.bytes;
         }
     }
 

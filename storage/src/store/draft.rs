@@ -109,9 +109,9 @@ impl Draft {
         })
     }
 
-    /// Writes the deletes whose rows remain.
+    /// Adds deletes whose rows remain. No other run may have the same commits.
     pub(crate) fn put_deletes(&self, run: &DeleteRun) -> Result<(), Error> {
-        self.write(|txn| put_deletes(txn, run))
+        self.write(|txn| put_deletes(txn, run.pack().as_slice()))
     }
 
     /// Moves all segments to the front of the file, so that closing it releases the rest.

@@ -35,7 +35,7 @@ use crate::{
     chunk::Stored,
     segment::{EncodedSegment, Segment, SegmentError, SegmentKey},
     tables::{self, CommitRow, Compressed, Compression, FORMAT, FileHeader, Manifest, Point},
-    tombstone::{DeleteLog, DeleteRun},
+    tombstone::{DeleteLog, DeleteRun, PackedRun, RemainingDeletes},
 };
 
 /// Keys and framed values of a table.
@@ -78,7 +78,7 @@ pub(crate) struct Write {
     pub(crate) reserved: Csn,
     /// The newly flushed commits.
     pub(crate) commits: Vec<CommitRow>,
-    /// Set if the new segments lack deleted rows. `deletes` then replaces all deletes of the file.
+    /// Set if the new segments lack deleted rows.
     pub(crate) purged: Option<PurgedRows>,
 }
 
@@ -90,6 +90,8 @@ pub(crate) struct PurgedRows {
     pub(crate) count: u64,
     pub(crate) compression: Option<Compression>,
     pub(crate) compressed: Option<Compressed>,
+    /// They replace all deletes of the file.
+    pub(crate) remaining: RemainingDeletes,
 }
 
 impl PurgedRows {
@@ -97,7 +99,7 @@ impl PurgedRows {
         header.manifest.horizon = self.horizon;
         header.manifest.removed += self.count;
         header.manifest.compressed = self.compressed;
-        header.manifest.deletes = 0;
+        header.manifest.deletes = self.remaining.log.cost(..);
         header.compression.clone_from(&self.compression);
         header.deletes.clear();
     }
@@ -438,7 +440,7 @@ impl ChunkFile {
         let busy = held.into_iter().filter(|segment| busy.contains(&segment.key().segment));
         let garbage = busy.chain(replaced).collect();
         // Running scans keep the old log with the old segments.
-        let deletes = if write.purged.is_some() { Arc::default() } else { self.deletes() };
+        let deletes = write.purged.map_or_else(|| self.deletes(), |purged| purged.remaining.log);
         // Scans may find these deletes before the write is published. Those that see the commits find the same deletes
         // among the rows in memory. If the commits are copied from another replica, these scans are refused until then.
         deletes.add_run(&write.deletes).expect("its lists were decoded above");
@@ -495,10 +497,11 @@ impl ChunkFile {
                         self.limits.archive.lease(),
                     )?;
                 }
-                if write.purged.is_some() {
+                if let Some(purged) = &write.purged {
                     txn.delete_table(tables::DELETES)?;
+                    put_deletes(&txn, &purged.remaining.runs)?;
                 }
-                put_deletes(&txn, &write.deletes)?;
+                put_deletes(&txn, write.deletes.pack().as_slice())?;
                 let mut head = txn.open_table(tables::HEADER)?;
                 tables::put(&mut head, tables::HEADER_KEY, &[&tables::pack(header)])?;
             }
@@ -610,10 +613,10 @@ fn put_extents(
 }
 
 /// Writes deletes to their own table, so that a flush does not write those of earlier flushes again.
-pub(super) fn put_deletes(txn: &WriteTransaction, run: &DeleteRun) -> Result<(), redb::Error> {
-    if let Some(first) = run.first() {
+pub(super) fn put_deletes(txn: &WriteTransaction, runs: &[PackedRun]) -> Result<(), redb::Error> {
+    for PackedRun { first, bytes } in runs {
         let mut deletes = txn.open_table(tables::DELETES)?;
-        tables::put(&mut deletes, &first.0.to_be_bytes(), &[&tables::pack(run)])?;
+        tables::put(&mut deletes, &first.0.to_be_bytes(), &[bytes])?;
     }
     Ok(())
 }

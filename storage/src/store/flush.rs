@@ -48,7 +48,7 @@ pub(super) fn run_background(inner: &Inner) {
         let StoreConfig { flush_bytes, flush_age, .. } = inner.config;
         inner.replicas().forget_idle();
         inner.key_filters.evict(&inner.memory, now);
-        inner.files.caches().indexes.evict(now);
+        inner.files.caches().evict(now);
         let due = inner.replicas().due(flush_bytes, flush_age, now);
         let unflushed = || inner.replicas().due(0, flush_age, now).into_iter().collect();
         inner.retries.retain_due(Task::Flush, unflushed);

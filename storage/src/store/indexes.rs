@@ -20,6 +20,7 @@ use arrow::{
     datatypes::DataType,
 };
 use bytes::Bytes;
+use foldhash::HashSet;
 use hypertide_proto::{ids::ChunkId, wire::storage::IndexSize};
 
 pub use self::tuple_order::TupleOrder;
@@ -235,16 +236,20 @@ impl SegmentIndexes {
     }
 
     /// Drops the indexes that are idle and whose segment is not in memory. If others need room, one of the two suffices.
+    /// Also drops those of the `replaced` segments.
     ///
     /// A segment also leaves the memory when its file is closed, as by the scrub, and returns with the next scan.
-    pub(crate) fn evict(&self, now: Instant) {
+    pub(crate) fn evict(&self, now: Instant, replaced: &HashSet<SegmentKey>) {
         let mut state = lock(&self.state);
         let is_full = std::mem::take(&mut state.is_full);
         let is_idle = |slot: &IndexSlot| now.saturating_duration_since(slot.last_use) > IDLE_MAX;
-        state.slots.retain(|_, slot| match (slot.segment.strong_count() > 0, is_idle(slot)) {
-            (true, false) => true,
-            (false, true) => false,
-            (true, true) | (false, false) => !is_full,
+        state.slots.retain(|(key, _), slot| {
+            match (slot.segment.strong_count() > 0, is_idle(slot)) {
+                _ if replaced.contains(key) => false,
+                (true, false) => true,
+                (false, true) => false,
+                (true, true) | (false, false) => !is_full,
+            }
         });
         let bytes = state.slots.values().map(|slot| slot.bytes).sum();
         if bytes < state.bytes && is_full {
@@ -346,14 +351,23 @@ mod tests {
     fn a_slot_outlives_the_closing_of_its_file_until_it_is_idle() {
         let (indexes, key) = (SegmentIndexes::new(1 << 20), IndexKey::of_column("k"));
         assert!(matches!(indexes.use_index(&open_segment(), &key, true), IndexState::Missing));
-        indexes.evict(Instant::now());
+        indexes.evict(Instant::now(), &HashSet::default());
         let segment = open_segment();
         assert!(matches!(indexes.use_index(&segment, &key, true), IndexState::Due));
         let later = Instant::now() + 2 * IDLE_MAX;
-        indexes.evict(later);
+        indexes.evict(later, &HashSet::default());
         assert!(indexes.bytes() > 0);
         drop(segment);
-        indexes.evict(later);
+        indexes.evict(later, &HashSet::default());
+        assert_eq!(indexes.bytes(), 0);
+    }
+
+    #[test]
+    fn the_slot_of_a_replaced_segment_is_dropped_at_once() {
+        let (indexes, segment) = (SegmentIndexes::new(1 << 20), open_segment());
+        indexes.use_index(&segment, &IndexKey::of_column("k"), true);
+        assert!(indexes.bytes() > 0);
+        indexes.evict(Instant::now(), &[segment.key()].into_iter().collect());
         assert_eq!(indexes.bytes(), 0);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests that need the inside of the store: rewrites beside flushes, many deletes, and files of other versions.
 
+mod ageing;
+
 use std::{collections::BTreeSet, path::Path};
 
 use arrow::array::{Int64Array, RecordBatch};
@@ -175,15 +177,15 @@ fn many_deletes_in_one_chunk_do_not_displace_the_headers_of_others() {
     let chunks = [1, 2, 3].map(ChunkId);
     let [deleted, other, last] = chunks;
     for chunk in chunks {
-        write(&store, chunk, 1, rows(0..2_000));
+        write(&store, chunk, 1, rows(0..3_000));
     }
-    write(&store, deleted, 2, deletes(1, 0..1_000));
+    write(&store, deleted, 2, deletes(1, 0..2_000));
     store.flush(&[]).expect("it is flushed");
     let small = Arc::downgrade(&file(&store, other));
     let large = Arc::downgrade(&file(&store, deleted));
     assert!(large.upgrade().is_some_and(|file| file.deletes_bytes() > 64 << 10));
     assert_eq!(scan(&store, deleted, 2).expect("it is read"), 1_000);
-    assert_eq!(scan(&store, last, 2).expect("it is read"), 2_000);
+    assert_eq!(scan(&store, last, 2).expect("it is read"), 3_000);
     assert!(large.upgrade().is_none(), "its deletes take too much memory while nobody reads it");
     assert!(small.upgrade().is_some());
 }

@@ -17,7 +17,7 @@ use crate::segment::{Segment, SegmentKey};
 /// Number of comparisons of rows that take as long as the visit of a block.
 const VISIT_COST: usize = 128;
 
-/// Findings about the segments of one chunk, by block. They are dropped with its log of deletes, at the next purge.
+/// Findings about the segments of one chunk, by block. A purge drops those of all segments that are gone.
 #[derive(Debug, Default)]
 pub(super) struct DeadRows(Mutex<HashMap<SegmentKey, Vec<BlockFinding>>>);
 
@@ -47,6 +47,13 @@ impl DeadRows {
         let unexamined = || vec![BlockFinding::default(); segment.block_count()];
         let findings = all.entry(segment.key()).or_insert_with(unexamined);
         change(findings.get_mut(block).expect("the segment has this block"))
+    }
+
+    /// Returns a copy of the findings about these segments.
+    pub(super) fn of_segments(&self, segments: impl Iterator<Item = SegmentKey>) -> Self {
+        let all = self.lock();
+        let known = segments.filter_map(|segment| all.get_key_value(&segment));
+        Self(Mutex::new(known.map(|(key, findings)| (*key, findings.clone())).collect()))
     }
 
     /// Returns a bit for each block, which is set if none of its rows is visible; `None` if nothing is known.

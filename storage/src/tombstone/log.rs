@@ -13,8 +13,8 @@
 //!   because each scan evaluates it for all rows. Of equal predicates in one commit, only that with the latest snapshot counts.
 
 use std::{
-    collections::{BTreeMap, HashMap},
-    ops::RangeBounds,
+    collections::BTreeMap,
+    ops::{Bound, RangeBounds},
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
@@ -25,16 +25,17 @@ use super::{
     Delete, Tombstone,
     dead_rows::DeadRows,
     list::Values,
-    run::{DeleteRun, ListedRun},
+    row_table::{RowDelete, RowTable},
+    run::{DeleteRun, ListedRun, PackedRun, RUN_ROWS_MAX},
 };
-use crate::Error;
+use crate::{Error, segment::SegmentKey};
 
 /// Cost of a delete that a predicate defines.
 pub(super) const PREDICATE_COST: u64 = 1024;
 /// Number of deletes up to which each is compared with the zone maps of a block.
 const BOUNDS_MAX: usize = 256;
-/// Approximate memory that a listed row takes beside its values, in bytes.
-const ROW_BYTES: usize = 96;
+/// Approximate memory of a commit's entry in a log, in bytes.
+const COMMIT_BYTES: usize = 32;
 
 /// The deletes of a chunk whose rows are still stored.
 #[derive(Debug, Default)]
@@ -44,68 +45,33 @@ pub(crate) struct DeleteLog {
     pub(super) dead_rows: DeadRows,
 }
 
+/// The deletes that a purge leaves, as a new log and in their stored form.
+#[derive(Debug, Default)]
+pub(crate) struct RemainingDeletes {
+    pub(crate) log: Arc<DeleteLog>,
+    pub(crate) runs: Vec<PackedRun>,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Log {
     /// The commits that deleted rows, with the cost of their deletes.
     commits: BTreeMap<Csn, u64>,
     /// Deletes that a predicate defines.
     passing: Vec<Arc<Delete>>,
-    tables: Vec<Table>,
+    tables: Vec<RowTable>,
     /// The predicates that all rows of a list pass, as deletes without their lists.
     bounds: Vec<Arc<Delete>>,
     /// The greatest snapshot of lists whose predicates are not kept, because there are too many.
     unbounded: Option<Csn>,
-    /// Approximate memory of the tables, in bytes.
-    bytes: usize,
-}
-
-/// Listed rows with the same columns.
-#[derive(Clone, Debug)]
-struct Table {
-    columns: Arc<[FieldRef]>,
-    rows: HashMap<Box<[u8]>, RowDeletes>,
-}
-
-/// The delete of one listed row: its commit, and the snapshot that it read.
-pub(super) type RowDelete = (Csn, Csn);
-
-/// The deletes of one listed row, in order of their commits, each with the greatest snapshot of this delete and all
-/// earlier ones. Versions of the row that were committed up to that snapshot are gone.
-#[derive(Clone, Debug)]
-struct RowDeletes(Vec<RowDelete>);
-
-impl RowDeletes {
-    /// Returns the number of deletes up to a commit.
-    fn count_up_to(&self, csn: Csn) -> usize {
-        // Nearly always these are all. A search would miss the processor's cache at each step.
-        match self.0.last() {
-            Some((last, _)) if csn < *last => self.0.partition_point(|(commit, _)| *commit <= csn),
-            _ => self.0.len(),
-        }
-    }
-
-    fn add(&mut self, commit: Csn, snapshot: Csn) {
-        let at = self.count_up_to(commit);
-        let before = at.checked_sub(1).and_then(|at| self.0.get(at));
-        let snapshot = before.map_or(snapshot, |(_, before)| snapshot.max(*before));
-        self.0.insert(at, (commit, snapshot));
-        for (_, later) in self.0.iter_mut().skip(at + 1) {
-            *later = snapshot.max(*later);
-        }
-    }
-
-    /// Returns true if a reader at `snapshot` no longer sees the version of the row that was committed at `csn`.
-    fn cover(&self, csn: Csn, snapshot: Csn) -> bool {
-        let last = self.count_up_to(snapshot).checked_sub(1).and_then(|at| self.0.get(at));
-        last.is_some_and(|(_, until)| csn <= *until)
-    }
+    /// Size of the values of all lists, in bytes.
+    listed_bytes: usize,
 }
 
 /// Returns the table with these columns, which is created if it does not exist.
-fn table_of<'a>(tables: &'a mut Vec<Table>, columns: &[FieldRef]) -> &'a mut Table {
+fn table_of<'a>(tables: &'a mut Vec<RowTable>, columns: &[FieldRef]) -> &'a mut RowTable {
     let found = tables.iter().position(|table| *table.columns == *columns);
     let at = found.unwrap_or_else(|| {
-        tables.push(Table { columns: columns.into(), rows: HashMap::new() });
+        tables.push(RowTable::new(columns));
         tables.len() - 1
     });
     tables.get_mut(at).expect("the position was found or made above")
@@ -114,18 +80,12 @@ fn table_of<'a>(tables: &'a mut Vec<Table>, columns: &[FieldRef]) -> &'a mut Tab
 impl Log {
     /// Adds listed rows. `deleted` has their deletes in order, each with its number of rows.
     fn list(&mut self, values: &Values, deleted: impl Iterator<Item = (RowDelete, usize)>) {
-        let Self { commits, tables, bytes, .. } = self;
+        let Self { commits, tables, listed_bytes, .. } = self;
         let table = table_of(tables, &values.columns);
-        let mut rows = values.rows();
-        for ((csn, snapshot), count) in deleted {
+        let mut rows = values.rows().inspect(|row| *listed_bytes += row.len());
+        for (delete @ (csn, _), count) in deleted {
             *commits.entry(csn).or_default() += count as u64;
-            for row in rows.by_ref().take(count) {
-                match table.rows.get_mut(row) {
-                    Some(deaths) => deaths.add(csn, snapshot),
-                    None => drop(table.rows.insert(row.into(), RowDeletes(vec![(csn, snapshot)]))),
-                }
-                *bytes += row.len() + ROW_BYTES;
-            }
+            table.add(delete, rows.by_ref().take(count));
         }
     }
 
@@ -232,7 +192,14 @@ impl DeleteLog {
 
     /// Returns the approximate memory of the listed rows, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.read().bytes
+        let log = self.read();
+        log.commits.len() * COMMIT_BYTES
+            + log.tables.iter().map(RowTable::memory_bytes).sum::<usize>()
+    }
+
+    /// Returns the size of the values of all lists, in bytes. Unlike in memory, a row counts each time that it is listed.
+    pub(crate) fn listed_bytes(&self) -> usize {
+        self.read().listed_bytes
     }
 
     /// Returns the last commit up to `csn` that deleted rows.
@@ -248,14 +215,8 @@ impl DeleteLog {
             chosen.map(|delete| delete.as_ref().clone()).collect()
         };
         let mut listed = Vec::new();
-        for Table { columns, rows } in &log.tables {
-            let mut all = Vec::new();
-            for (row, RowDeletes(deaths)) in rows {
-                let deaths = deaths.iter().filter(|(csn, _)| commits.contains(csn));
-                all.extend(deaths.map(|death| (*death, row.as_ref())));
-            }
-            all.sort_unstable();
-            listed.extend(ListedRun::all_of(columns, &all)?);
+        for table in &log.tables {
+            listed.extend(ListedRun::all_of(&table.columns, &table.sorted_rows(&commits))?);
         }
         let unbounded = log.unbounded.filter(|_| !listed.is_empty());
         Ok(DeleteRun {
@@ -264,6 +225,39 @@ impl DeleteLog {
             bounds: chosen(&log.bounds),
             unbounded,
         })
+    }
+
+    /// Returns the deletes after a commit as runs of whole commits, so that only a few are in their stored form at once.
+    pub(crate) fn runs_after(&self, csn: Csn) -> impl Iterator<Item = Result<DeleteRun, Error>> {
+        let mut before = csn;
+        std::iter::from_fn(move || {
+            let start = Bound::Excluded(before);
+            let mut cost = 0;
+            for (csn, own) in self.read().commits.range((start, Bound::Unbounded)) {
+                cost += own;
+                before = *csn;
+                if cost >= RUN_ROWS_MAX as u64 {
+                    break;
+                }
+            }
+            (cost > 0).then(|| self.to_run((start, Bound::Included(before))))
+        })
+    }
+
+    /// Returns the deletes that remain after a purge up to a commit. The findings about the `staying` segments still hold.
+    pub(crate) fn remaining_after(
+        &self,
+        csn: Csn,
+        staying: impl Iterator<Item = SegmentKey>,
+    ) -> Result<RemainingDeletes, Error> {
+        let log = Self { log: RwLock::default(), dead_rows: self.dead_rows.of_segments(staying) };
+        let mut runs = Vec::new();
+        for run in self.runs_after(csn) {
+            let run = run?;
+            log.add_run(&run)?;
+            runs.extend(run.pack());
+        }
+        Ok(RemainingDeletes { log: Arc::new(log), runs })
     }
 
     /// Returns true if a delete up to `snapshot` may concern rows of which the oldest was committed at `first`.
@@ -292,10 +286,6 @@ impl DeleteLog {
         rows: impl Iterator<Item = (&'a [u8], Csn)>,
     ) -> BooleanBuffer {
         let log = self.read();
-        let table = log.tables.get(table).expect("tables are never removed");
-        let is_gone = |(row, csn): (&[u8], Csn)| {
-            table.rows.get(row).is_some_and(|deaths| deaths.cover(csn, snapshot))
-        };
-        rows.map(is_gone).collect()
+        log.tables.get(table).expect("tables are never removed").are_deleted(snapshot, rows)
     }
 }

@@ -12,18 +12,16 @@ use serde::{Deserialize, Serialize};
 use super::{
     Delete, Listed, converter,
     list::Values,
-    log::{DeleteLog, RowDelete},
+    log::DeleteLog,
+    row_table::{DeletedRow, RowDelete},
 };
 use crate::{Error, tables};
 
 /// Maximum number of listed rows in a [`ListedRun`].
-const RUN_ROWS_MAX: usize = 1 << 16;
+pub(super) const RUN_ROWS_MAX: usize = 1 << 16;
 /// Maximum size of the rows in a run, in bytes, so that the run fits into a message to another node. Only a single longer
 /// row exceeds it.
 const RUN_BYTES_MAX: usize = 8 << 20;
-
-/// A listed row, encoded as comparable bytes, after its delete.
-type DeletedRow<'a> = (RowDelete, &'a [u8]);
 
 /// Deletes as they are stored and sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,6 +30,14 @@ pub(crate) struct DeleteRun {
     pub(super) listed: Vec<ListedRun>,
     pub(super) bounds: Vec<Delete>,
     pub(super) unbounded: Option<Csn>,
+}
+
+/// An encoded [`DeleteRun`].
+#[derive(Debug)]
+pub(crate) struct PackedRun {
+    /// The first commit with a delete.
+    pub(crate) first: Csn,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// Listed rows with the same columns.
@@ -145,6 +151,11 @@ impl DeleteRun {
     pub(crate) fn first(&self) -> Option<Csn> {
         let listed = self.listed.iter().flat_map(|run| &run.deleted).map(|(csn, _)| *csn);
         self.passing.iter().map(|delete| delete.csn).chain(listed).min()
+    }
+
+    /// Encodes the run as a row of the table of deletes; `None` if it has no delete.
+    pub(crate) fn pack(&self) -> Option<PackedRun> {
+        Some(PackedRun { first: self.first()?, bytes: tables::pack(self) })
     }
 }
 

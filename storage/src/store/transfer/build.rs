@@ -171,7 +171,7 @@ impl Builder {
                 history,
                 self.inner.files.archive().lease(),
             )?;
-            put_deletes(&txn, &run)?;
+            put_deletes(&txn, run.pack().as_slice())?;
             let mut head = txn.open_table(tables::HEADER)?;
             tables::put(&mut head, tables::HEADER_KEY, &[&tables::pack(&header)])?;
             drop(head);

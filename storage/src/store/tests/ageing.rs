@@ -1,0 +1,103 @@
+//! Tables that change all the time: the memory of their deletes, their purges, and their entries in the caches.
+
+use super::*;
+
+/// Returns one delete of the rows with these numbers.
+fn delete_all(snapshot: u64, numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
+    let listed = Some(Listed::of(&numbers(numbers_of)).expect("it is small"));
+    vec![Tombstone { listed, ..delete(snapshot, 0) }.encode().expect("it encodes")]
+}
+
+#[test]
+fn updates_of_the_same_rows_take_little_memory() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..1_000));
+    for seq in 2..=101 {
+        write(&store, CHUNK, seq, [delete_all(seq - 1, 0..1_000), rows(0..1_000)].concat());
+    }
+    store.flush(&[]).expect("it is flushed");
+    assert!((800_000..1_000_000).contains(&file(&store, CHUNK).deletes_bytes()));
+    for snapshot in [1, 2, 50, 101] {
+        assert_eq!(scan(&store, CHUNK, snapshot).expect("it is read"), 1_000);
+    }
+}
+
+#[test]
+fn the_deletes_that_a_purge_leaves_are_stored_in_several_runs() {
+    const STEP: i64 = 40_000;
+    let stored_runs = |store: &ChunkStore| {
+        let tables = file(store, CHUNK).tables(&[]).expect("they are read");
+        let deletes = tables.iter().find(|(name, _)| name == "deletes");
+        deletes.expect("it has the table").1.len()
+    };
+    for in_place in [true, false] {
+        let dir = directory();
+        let config = StoreConfig { version_age: Duration::ZERO, ..config(dir.path()) };
+        let mut store = ChunkStore::open(config.clone()).expect("it opens");
+        store.hold_snapshot(Csn(3), PATIENCE);
+        let later = (1..=5).map(|step| delete_all(2, step * STEP..(step + 1) * STEP));
+        let first = [rows(0..10), rows(STEP..7 * STEP), delete_all(2, 0..5)];
+        for (seq, parts) in (1..).zip(first.into_iter().chain(later)) {
+            write(&store, CHUNK, seq, parts);
+            store.flush(&[]).expect("it is flushed");
+        }
+        let before = file(&store, CHUNK);
+        // The second scan finds the deleted rows of the segment that stays.
+        for _ in 0..2 {
+            assert_eq!(scan(&store, CHUNK, 8).expect("it is read"), STEP as usize + 5);
+        }
+        if in_place {
+            rewrites::Rewrites::default().run(&store.inner, Instant::now());
+        } else {
+            store.compress(CHUNK, CompressionSpec::default()).expect("it is rewritten");
+        }
+        assert_eq!(Arc::ptr_eq(&before, &file(&store, CHUNK)), in_place);
+        drop(before);
+        for _ in 0..2 {
+            assert_eq!(stored_runs(&store), 3);
+            assert_eq!(store.inner.replicas().deletes_cost(CHUNK), 5 * STEP as u64);
+            assert!(matches!(scan(&store, CHUNK, 2), Err(Error::SnapshotTooOld { .. })));
+            for snapshot in 3..=8 {
+                let expected = (9 - snapshot as usize) * STEP as usize + 5;
+                assert_eq!(scan(&store, CHUNK, snapshot).expect("it is read"), expected);
+            }
+            assert_eq!(store.check(CHUNK).expect("it is checked").faults, []);
+            store.close();
+            drop(store);
+            store = ChunkStore::open(config.clone()).expect("it opens again");
+        }
+    }
+}
+
+#[test]
+fn replaced_segments_leave_the_caches() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    let other = ChunkId(2);
+    let scattered = || vec![batch::encode(&numbers((0..100).map(|n| n * n))).expect("it encodes")];
+    write(&store, other, 1, scattered());
+    for seq in 1..=9 {
+        write(&store, CHUNK, seq, scattered());
+        store.flush(&[]).expect("it is flushed");
+    }
+    let mut now = Instant::now();
+    let mut cached_after_sweeps = || {
+        for _ in 0..2 {
+            now += PATIENCE;
+            store.inner.files.caches().evict(now);
+        }
+        store.cache_stats().bytes
+    };
+    scan(&store, other, 1).expect("it is read");
+    let of_other = cached_after_sweeps();
+    assert!(of_other > 0);
+    let merge = || store.merge(CHUNK).map(drop);
+    let compress = || store.compress(CHUNK, CompressionSpec::default()).map(drop);
+    for replace in [&merge as &dyn Fn() -> Result<(), Error>, &compress] {
+        assert_eq!(scan(&store, CHUNK, 9).expect("it is read"), 900);
+        assert!(cached_after_sweeps() > of_other);
+        replace().expect("it replaces all segments");
+        assert_eq!(cached_after_sweeps(), of_other);
+    }
+}
