@@ -265,6 +265,14 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
         }
     }
 
+    pub(crate) fn remove(&self, name: &K) {
+        let mut state = self.lock();
+        if let Some(entry) = state.entries.remove(name) {
+            state.order.remove(&entry.placed);
+            state.stats.bytes -= entry.bytes;
+        }
+    }
+
     /// Drops the entries whose names fail a test.
     fn retain(&self, stays: impl Fn(&K) -> bool) {
         let mut state = self.lock();

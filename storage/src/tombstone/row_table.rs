@@ -78,26 +78,23 @@ impl RowTable {
         snapshot: Csn,
         rows: impl Iterator<Item = (&'a [u8], Csn)>,
     ) -> BooleanBuffer {
-        // Segments are sorted, so the versions of a row are mostly adjacent.
-        let mut previous: Option<(&[u8], Option<Csn>)> = None;
-        let is_deleted = |(row, csn): (&'a [u8], Csn)| {
-            let deleted_up_to = match previous {
-                Some((same, known)) if same == row => known,
-                _ => previous.insert((row, self.deleted_up_to(row, snapshot))).1,
+        // The commit up to which the versions of a row are deleted.
+        let deleted_up_to = |of_row: &[u32]| {
+            let delete_of = |number: &u32| numbered(&self.deletes, *number).0;
+            let seen = of_row.split_at(count_up_to(of_row, snapshot, delete_of)).0;
+            seen.last().map(|last| delete_of(last).1)
+        };
+        // A row with many deletes has as many versions, which share one search.
+        let mut searched = HashMap::default();
+        let is_deleted = |(row, csn): (&[u8], Csn)| {
+            let Some(row) = self.rows.find(row) else { return false };
+            let last = match self.repeated_deletes.get(&row) {
+                Some(of_row) => *searched.entry(row).or_insert_with(|| deleted_up_to(of_row)),
+                None => deleted_up_to(&[*numbered(&self.first_deletes, row)]),
             };
-            deleted_up_to.is_some_and(|last| csn <= last)
+            last.is_some_and(|last| csn <= last)
         };
         rows.map(is_deleted).collect()
-    }
-
-    /// Returns the commit up to which the versions of a row are deleted for a reader at `snapshot`.
-    fn deleted_up_to(&self, row: &[u8], snapshot: Csn) -> Option<Csn> {
-        let row = self.rows.find(row)?;
-        let first = || std::slice::from_ref(numbered(&self.first_deletes, row));
-        let of_row = self.repeated_deletes.get(&row).map_or_else(first, Vec::as_slice);
-        let delete_of = |number: &u32| numbered(&self.deletes, *number).0;
-        let seen = of_row.split_at(count_up_to(of_row, snapshot, delete_of)).0;
-        seen.last().map(|last| delete_of(last).1)
     }
 
     /// Returns the rows that these commits list, in the order of their deletes and values.

@@ -43,6 +43,13 @@ impl Blocks {
         Ok(csns.values.as_primitive::<UInt64Type>().values().clone())
     }
 
+    /// Drops the cached columns of a block that later scans skip.
+    pub(super) fn forget_cached(&self, place: &Place) {
+        for position in 0..=place.segment.schema().fields().len() {
+            self.file().caches().columns.remove(&(place.segment.key(), place.block, position));
+        }
+    }
+
     fn cached(
         &mut self,
         place: &Place,

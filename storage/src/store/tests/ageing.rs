@@ -1,6 +1,9 @@
 //! Tables that change all the time: the memory of their deletes, their purges, and their entries in the caches.
 
+use hypertide_proto::predicate::{Term, Test, Value};
+
 use super::*;
+use crate::{IndexKey, IndexLookup};
 
 /// Returns one delete of the rows with these numbers.
 fn delete_all(snapshot: u64, numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
@@ -100,4 +103,24 @@ fn replaced_segments_leave_the_caches() {
         replace().expect("it replaces all segments");
         assert_eq!(cached_after_sweeps(), of_other);
     }
+}
+
+#[test]
+fn a_block_of_deleted_rows_leaves_the_cache_of_columns() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..100));
+    write(&store, CHUNK, 2, delete_all(1, 0..100));
+    store.flush(&[]).expect("it is flushed");
+    let look_up = |snapshot| {
+        let test = Test::In(vec![Value::Int(7)]);
+        let lookup = IndexLookup::new(IndexKey::of_column("number"), vec![test.clone()]);
+        let predicate = Predicate { terms: vec![Term { column: "number".to_owned(), test }] };
+        let (columns, last, own) = (numbers([]).schema(), Csn(0), None);
+        let request = ScanRequest { chunk: CHUNK, last, snapshot, own, columns, predicate };
+        let scan = store.scan(request).expect("it starts").with_lookups(vec![lookup]);
+        let found: usize = scan.map(|batch| batch.expect("it is read").num_rows()).sum();
+        (found, store.inner.files.caches().columns.stats().bytes > 0)
+    };
+    assert_eq!([1, 2, 2, 1].map(Csn).map(look_up), [(1, true), (0, false), (0, false), (1, true)]);
 }
