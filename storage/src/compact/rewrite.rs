@@ -44,9 +44,6 @@ const MEMORY_PATIENCE: Duration = Duration::from_secs(4);
 const WASTE_FACTOR: u64 = 2;
 /// Unused space that every file may have, in bytes.
 const WASTE_BYTES_MIN: u64 = 1 << 20;
-/// Size with which a deleted row counts among the contents, beside its values. It is more than the stored size, since a new file has
-/// to index the deletes again.
-const DELETE_BYTES: u64 = 96;
 
 /// Time for which a requested rewrite waits for another one of the same chunk.
 pub(crate) const REWRITE_PATIENCE: Duration = Duration::from_secs(60);
@@ -142,8 +139,7 @@ pub(crate) fn shrink_wasteful(
     let Some(file) = inner.file(chunk)? else { return Ok(()) };
     let size = inner.files.size(chunk)?;
     let fits = |used| size <= used * WASTE_FACTOR + WASTE_BYTES_MIN;
-    let Manifest { bytes, deletes, .. } = file.manifest();
-    let used = bytes + deletes * DELETE_BYTES + file.deletes().listed_bytes() as u64;
+    let used = file.manifest().bytes + file.deletes().listed_bytes() as u64;
     if fits(used) || fits(used + file.history_bytes()?) {
         return Ok(());
     }
@@ -354,6 +350,7 @@ impl<'a> Work<'a> {
             inner.files.switch(chunk, replaced);
             replicas.rewritten(chunk, stored(&header.manifest));
         }
+        // Copied segments keep their names.
         if !matches!(self.goal, Goal::Shrink) {
             inner.files.caches().retire(self.segments.iter().map(|segment| segment.key()));
         }

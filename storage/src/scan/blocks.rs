@@ -473,8 +473,7 @@ impl Blocks {
             }
         };
         left.and(&deletes.kept_in_block((segment, *block), &csns, &left.bits(), column)?);
-        let is_dead = || deletes.dead_blocks(segment).is_some_and(|dead| dead.value(*block));
-        if place.is_looked_up && left.count() == 0 && is_dead() {
+        if place.is_looked_up && left.count() == 0 && deletes.is_dead_block((segment, *block)) {
             self.forget_cached(place);
         }
         Ok(())

@@ -33,8 +33,8 @@ const SHARE: usize = 8;
 const LOOKUP_SHARE: usize = 8;
 /// Estimated memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 128;
-/// Time for which the entries of a replaced segment stay, since its scans may still add some. A sweep visits all entries, and this
-/// is also the least time between two.
+/// Least time between two sweeps, each of which visits all entries. Those of a replaced segment stay for one sweep, since its scans may
+/// still add some.
 const SWEEP_DELAY: Duration = Duration::from_secs(2);
 
 /// Unique name of an extent: file, segment, number.
@@ -277,10 +277,13 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     fn retain(&self, stays: impl Fn(&K) -> bool) {
         let mut state = self.lock();
         let CacheState { entries, order, stats, .. } = &mut *state;
-        for (_, entry) in entries.extract_if(|name, _| !stays(name)) {
+        let dropped: Vec<_> = entries.extract_if(|name, _| !stays(name)).collect();
+        for (_, entry) in &dropped {
             order.remove(&entry.placed);
             stats.bytes -= entry.bytes;
         }
+        // Scans need not wait while the values are freed.
+        drop(state);
     }
 
     pub(crate) fn stats(&self) -> CacheStats {

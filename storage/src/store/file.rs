@@ -90,7 +90,7 @@ pub(crate) struct PurgedRows {
     pub(crate) count: u64,
     pub(crate) compression: Option<Compression>,
     pub(crate) compressed: Option<Compressed>,
-    /// They replace all deletes of the file.
+    /// The later deletes, which replace all deletes of the file.
     pub(crate) remaining: RemainingDeletes,
 }
 

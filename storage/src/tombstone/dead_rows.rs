@@ -33,6 +33,12 @@ struct BlockFinding {
     wasted: usize,
 }
 
+impl BlockFinding {
+    fn is_dead_at(&self, snapshot: Csn) -> bool {
+        self.is_dead && self.since <= snapshot
+    }
+}
+
 impl DeadRows {
     fn lock(&self) -> MutexGuard<'_, HashMap<SegmentKey, Vec<BlockFinding>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -58,8 +64,14 @@ impl DeadRows {
 
     /// Returns a bit for each block, which is set if none of its rows is visible; `None` if nothing is known.
     pub(super) fn dead_blocks(&self, segment: &Segment, snapshot: Csn) -> Option<BooleanBuffer> {
-        let is_dead = |finding: &BlockFinding| finding.is_dead && finding.since <= snapshot;
-        Some(self.lock().get(&segment.key())?.iter().map(is_dead).collect())
+        Some(self.lock().get(&segment.key())?.iter().map(|own| own.is_dead_at(snapshot)).collect())
+    }
+
+    /// Like [`Self::dead_blocks`], for one block.
+    pub(super) fn is_dead(&self, (segment, block): (&Segment, usize), snapshot: Csn) -> bool {
+        let all = self.lock();
+        let finding = all.get(&segment.key()).and_then(|findings| findings.get(block));
+        finding.is_some_and(|own| own.is_dead_at(snapshot))
     }
 
     /// Returns the rows of a block that may be visible; `None` for all.

@@ -66,6 +66,11 @@ impl Deletes {
         self.committed.first()?.dead_rows.dead_blocks(segment, self.snapshot)
     }
 
+    /// Returns true if all rows of a block are known to be deleted.
+    pub(crate) fn is_dead_block(&self, block: (&Segment, usize)) -> bool {
+        self.committed.first().is_some_and(|log| log.dead_rows.is_dead(block, self.snapshot))
+    }
+
     /// Returns a bit for each row, which is unset if it is known to be deleted; `None` if nothing is known.
     pub(crate) fn alive_rows(&self, segment: &Segment) -> Option<BooleanBuffer> {
         self.committed.first()?.dead_rows.alive_rows(segment, self.snapshot)

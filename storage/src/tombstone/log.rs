@@ -36,6 +36,9 @@ pub(super) const PREDICATE_COST: u64 = 1024;
 const BOUNDS_MAX: usize = 256;
 /// Approximate memory of a commit's entry in a log, in bytes.
 const COMMIT_BYTES: usize = 32;
+/// Size with which a listed row counts among the contents of its file, beside its values. It is more than the stored size, since a
+/// new file has to index the row again.
+const LISTED_ROW_BYTES: usize = 96;
 
 /// The deletes of a chunk whose rows are still stored.
 #[derive(Debug, Default)]
@@ -63,7 +66,7 @@ struct Log {
     bounds: Vec<Arc<Delete>>,
     /// The greatest snapshot of lists whose predicates are not kept, because there are too many.
     unbounded: Option<Csn>,
-    /// Size of the values of all lists, in bytes.
+    /// See [`DeleteLog::listed_bytes`].
     listed_bytes: usize,
 }
 
@@ -82,7 +85,7 @@ impl Log {
     fn list(&mut self, values: &Values, deleted: impl Iterator<Item = (RowDelete, usize)>) {
         let Self { commits, tables, listed_bytes, .. } = self;
         let table = table_of(tables, &values.columns);
-        let mut rows = values.rows().inspect(|row| *listed_bytes += row.len());
+        let mut rows = values.rows().inspect(|row| *listed_bytes += row.len() + LISTED_ROW_BYTES);
         for (delete @ (csn, _), count) in deleted {
             *commits.entry(csn).or_default() += count as u64;
             table.add(delete, rows.by_ref().take(count));
@@ -197,7 +200,7 @@ impl DeleteLog {
             + log.tables.iter().map(RowTable::memory_bytes).sum::<usize>()
     }
 
-    /// Returns the size of the values of all lists, in bytes. Unlike in memory, a row counts each time that it is listed.
+    /// Returns the size with which the lists count among the contents of their file. A row counts each time that it is listed.
     pub(crate) fn listed_bytes(&self) -> usize {
         self.read().listed_bytes
     }

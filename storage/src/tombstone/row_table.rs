@@ -6,8 +6,8 @@
 //! rows     0 "a"   1 "b"   2 "c"                         each distinct row once
 //! ```
 //!
-//! A busy table has millions of these rows until their purge. So they share a few vectors, and each takes about 30 bytes beside
-//! its values, or 8 bytes if an earlier delete has listed it.
+//! A busy table has millions of these rows until their purge. So they share a few vectors, and each takes about 25 bytes beside
+//! its values. Its second delete adds about 60 bytes, and each further one 8.
 
 use std::{
     hash::BuildHasher,
@@ -37,7 +37,7 @@ pub(super) struct RowTable {
     /// For each row, the number of the delete that listed it first.
     first_deletes: Vec<u32>,
     /// For each row that was listed again, the numbers of its deletes. Their commits and their snapshots both ascend: a delete is
-    /// left out if another has neither a later commit nor an earlier snapshot.
+    /// left out if another was committed no later, and read a snapshot no earlier.
     repeated_deletes: HashMap<u32, Vec<u32>>,
 }
 
@@ -65,7 +65,7 @@ impl RowTable {
                 continue;
             };
             let of_row = self.repeated_deletes.entry(row).or_insert_with(|| vec![*first]);
-            // The new delete gets its entry below.
+            // Only the number of the new delete has no entry yet.
             let delete_of = |own: &u32| self.deletes.get(*own as usize).map_or(delete, |own| own.0);
             insert_delete(of_row, number, delete_of);
         }
@@ -108,7 +108,7 @@ impl RowTable {
         sorted
     }
 
-    /// Returns the approximate memory, in bytes.
+    /// Returns the approximate memory in bytes, without the unused capacity of the vectors.
     pub(super) fn memory_bytes(&self) -> usize {
         let repeated = (self.listed.len() - self.first_deletes.len()) * size_of::<u32>()
             + self.repeated_deletes.capacity() * size_of::<(u32, Vec<u32>, [u32; 2])>();
