@@ -272,7 +272,8 @@ impl Scan {
         let snapshot = self.request.snapshot;
         let recent = self.recent.as_slice().iter().any(|(_, rows)| rows.has_rows());
         let later = self.segments.iter().any(|s| s.rows() > 0 && s.csn_range().1 > snapshot);
-        let exact = !recent && !later && !self.blocks.has_deletes() && self.blocks.since.is_none();
+        let exact =
+            !recent && !later && self.blocks.deletes().is_none() && self.blocks.since.is_none();
         exact.then(|| summarize(&self.segments))
     }
 

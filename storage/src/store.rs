@@ -767,7 +767,7 @@ fn visible(view: View, stored: Option<Arc<DeleteLog>>, snapshot: Csn) -> Result<
     Ok((recent, deletes))
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -56,6 +56,7 @@ mod row_table;
 mod run;
 
 pub(crate) use self::{
+    dead_rows::BlockFinding,
     deletes::Deletes,
     list::Blob,
     log::{DeleteLog, RemainingDeletes},
@@ -289,12 +290,6 @@ impl Tombstone {
     /// Returns a copy without the reservation, which is not needed after the commit.
     pub(crate) fn without_places(&self) -> Self {
         Self { listed: self.listed.clone(), ..self.without_rows() }
-    }
-
-    /// Returns true if it may delete rows of this segment.
-    fn concerns(&self, segment: &Segment) -> bool {
-        segment.csn_range().0 <= self.snapshot
-            && self.predicate.may_pass(|column| segment.zone(column))
     }
 
     /// Returns true if it may delete rows of this block.

@@ -2,12 +2,12 @@
 //!
 //! The first scan that tests a column builds its index, so writers pay nothing. A hash index takes five bytes a row from the
 //! memory budget, until the part is dropped. A small part also has a filter of its values, by which a lookup passes over it without
-//! touching its batches.
+//! touching its batches. Scans also note here which rows of a committed part they have found deleted.
 
 use std::{
     cmp::Ordering,
     ops::{Range, RangeInclusive},
-    sync::OnceLock,
+    sync::{Mutex, OnceLock},
 };
 
 use arrow::{
@@ -21,7 +21,7 @@ use hypertide_proto::predicate::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Rows;
-use crate::store::memory::Charge;
+use crate::{store::memory::Charge, tombstone::BlockFinding};
 
 /// Average number of rows in a slot of a hash index.
 const SLOT_ROWS: usize = 4;
@@ -36,6 +36,8 @@ pub(crate) struct PartIndex {
     columns: OnceLock<Vec<Vec<ColumnIndex>>>,
     /// For the first columns that were searched, with their [`FilteredColumn`].
     filters: [OnceLock<(FilteredColumn, ValueFilter)>; 2],
+    /// By batch, once a scan has met a deleted row.
+    findings: OnceLock<Box<[Mutex<BlockFinding>]>>,
 }
 
 /// The hash of a column's name, and of the kind of its values.
@@ -98,6 +100,17 @@ impl Rows {
             |batch: &RecordBatch| batch.columns().iter().map(|_| ColumnIndex::default()).collect();
         &self.index.columns.get_or_init(|| self.batches.iter().map(of_batch).collect())[batch]
             [column]
+    }
+
+    /// Returns the finding about the deleted rows of a batch; `None` until [`Self::start_finding`] was called for the part.
+    pub(crate) fn finding(&self, batch: usize) -> Option<&Mutex<BlockFinding>> {
+        self.index.findings.get()?.get(batch)
+    }
+
+    /// Like [`Self::finding`], but creates an empty one if needed.
+    pub(crate) fn start_finding(&self, batch: usize) -> &Mutex<BlockFinding> {
+        self.index.findings.get_or_init(|| self.batches.iter().map(|_| Mutex::default()).collect());
+        self.finding(batch).expect("each batch has an entry")
     }
 
     /// Returns false if no row has a value with one of these hashes. `column` finds the column with this `name` in a batch.

@@ -236,9 +236,7 @@ impl<'a> Bands<'a> {
                 run = Gathered::new(charge);
             }
             left -= bytes;
-            let rows = reader.rows(segment, block)?;
-            let csns = reader.csns(segment, block)?;
-            let (rows, csns) = self.undeleted(segment, rows, csns)?;
+            let Some((rows, csns)) = self.undeleted(&mut reader, segment, block)? else { continue };
             if whole {
                 run.add(rows, csns);
                 continue;
@@ -281,21 +279,22 @@ impl<'a> Bands<'a> {
         passed
     }
 
-    /// Drops deleted rows.
+    /// Reads the rows of a block that are not deleted, with their commits; `None` if there are none.
     fn undeleted(
         &self,
+        reader: &mut BlockReader<'_>,
         segment: &Segment,
-        mut rows: RecordBatch,
-        mut csns: Vec<u64>,
-    ) -> Result<(RecordBatch, Vec<u64>), Error> {
-        let deletes = self.target.deletes;
-        if deletes.concern(segment) {
-            let column = |name: &str| Ok(rows.column_by_name(name).map(Arc::clone));
-            if let Some(kept) = deletes.kept(&csns, None, column)? {
-                (rows, csns) = keep(&rows, csns, &kept).map_err(|error| self.failed(&error))?;
-            }
+        block: usize,
+    ) -> Result<Option<(RecordBatch, Vec<u64>)>, Error> {
+        let kept = reader.kept(segment, block, self.target.deletes)?;
+        if kept.as_ref().is_some_and(|kept| kept.true_count() == 0) {
+            return Ok(None);
         }
-        Ok((rows, csns))
+        let (rows, csns) = (reader.rows(segment, block)?, reader.csns(segment, block)?);
+        match kept {
+            Some(kept) => keep(&rows, csns, &kept).map(Some).map_err(|error| self.failed(&error)),
+            None => Ok(Some((rows, csns))),
+        }
     }
 
     /// Returns a mask of the rows in a band.

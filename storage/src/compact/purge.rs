@@ -1,9 +1,14 @@
 //! Purges deleted rows that lie in few segments: replaces only these, inside the chunk's file and in one transaction.
 //!
+//! In a table that changes all the time, the old segments have only deleted rows and the young ones none. So its purges drop
+//! the former, and the latter keep their indexes and what scans have found out about them.
+//!
 //! Compressed segments have the numbers below a bound. A replaced one gets a new number and raises that bound, so the
 //! uncompressed segments must then be replaced, too.
 
 use std::sync::{Arc, PoisonError};
+
+use hypertide_proto::ids::Csn;
 
 use super::{
     merge::write_in_place,
@@ -24,6 +29,20 @@ use crate::{
 /// A purge replaces at most one in this number of a chunk's bytes. Beyond that, a new file costs little more, and is compact.
 const REPLACED_SHARE: u64 = 2;
 
+/// A segment that a purge replaces.
+struct ReplacedSegment {
+    segment: Arc<Segment>,
+    /// True if it is dropped without being read again, since none of its rows remains.
+    is_dead: bool,
+}
+
+impl ReplacedSegment {
+    /// Returns the size of what has to be encoded again, in bytes.
+    fn live_bytes(&self) -> u64 {
+        if self.is_dead { 0 } else { self.segment.encoded_bytes() }
+    }
+}
+
 impl Work<'_> {
     /// Returns false if the whole file must be rewritten instead.
     pub(super) fn purge_in_place(&self) -> Result<bool, Error> {
@@ -31,7 +50,7 @@ impl Work<'_> {
         let Some(chosen) = self.choose_segments(&header)? else { return Ok(false) };
         let memory = self.inner.memory();
         self.inner.check_free(
-            FLUSH_RESERVE_BYTES + chosen.iter().map(|own| own.encoded_bytes()).sum::<u64>(),
+            FLUSH_RESERVE_BYTES + chosen.iter().map(ReplacedSegment::live_bytes).sum::<u64>(),
         )?;
         let mut purged = PurgedRows {
             horizon: self.file.deletes().last_up_to(self.purged).unwrap_or(header.manifest.horizon),
@@ -42,12 +61,13 @@ impl Work<'_> {
         };
         let (mut added, mut charges) = (Vec::new(), Vec::new());
         let mut next = self.numbers.0;
-        for segment in &chosen {
+        for ReplacedSegment { segment, is_dead } in &chosen {
             let compression =
                 header.compression.as_ref().filter(|own| segment.key().segment < own.below);
             let spec = compression.map(|own| &own.spec);
             let mut bytes = 0;
-            let rows = self.encode(vec![Arc::clone(segment)], spec, &mut next, |_, encoded| {
+            let live = if *is_dead { Vec::new() } else { vec![Arc::clone(segment)] };
+            let rows = self.encode(live, spec, &mut next, |_, encoded| {
                 bytes += encoded_bytes(&encoded);
                 added.push(encoded);
                 Ok(())
@@ -64,7 +84,7 @@ impl Work<'_> {
                 });
             }
         }
-        let replaced = chosen.iter().map(|segment| segment.key().segment).collect();
+        let replaced = chosen.iter().map(|own| own.segment.key().segment).collect();
         let first = Some(self.numbers.0);
         let write = Write { first, added, replaced, ..Write::to(header.manifest.flushed) };
         self.replace_segments(write, purged)?;
@@ -72,19 +92,28 @@ impl Work<'_> {
     }
 
     /// Returns the segments to replace, in the order of their numbers; `None` if they are too large.
-    fn choose_segments(&self, header: &FileHeader) -> Result<Option<Vec<Arc<Segment>>>, Error> {
+    fn choose_segments(&self, header: &FileHeader) -> Result<Option<Vec<ReplacedSegment>>, Error> {
         let below = header.compression.as_ref().map_or(0, |own| own.below);
-        let deletes = Deletes::at(self.purged, [self.file.deletes()]);
+        let log = self.file.deletes();
+        let last_deleted = log.last_snapshot_up_to(self.purged);
+        // The last purge leaves a compact file.
+        let is_last = log.last_up_to(Csn(u64::MAX)) == log.last_up_to(self.purged);
+        let deletes = Deletes::at(self.purged, [log]);
         let mut room =
             (header.manifest.bytes / REPLACED_SHARE).min(sorted_bytes_max(self.inner.memory()));
         let (mut chosen, mut raises_bound) = (Vec::new(), false);
         for segment in self.segments.iter() {
             let is_compressed = segment.key().segment < below;
-            if (raises_bound && !is_compressed) || self.has_deleted_rows(segment, &deletes)? {
+            let has_deleted_rows = segment.csn_range().0 <= last_deleted
+                && self.has_deleted_rows(segment, &deletes)?;
+            if has_deleted_rows || (raises_bound && !is_compressed) {
                 raises_bound |= is_compressed;
-                let Some(left) = room.checked_sub(segment.encoded_bytes()) else { return Ok(None) };
+                let is_dead =
+                    has_deleted_rows && !is_last && !self.has_remaining_rows(segment, &deletes)?;
+                let replaced = ReplacedSegment { segment: Arc::clone(segment), is_dead };
+                let Some(left) = room.checked_sub(replaced.live_bytes()) else { return Ok(None) };
                 room = left;
-                chosen.push(Arc::clone(segment));
+                chosen.push(replaced);
             }
         }
         Ok(Some(chosen))
@@ -93,15 +122,19 @@ impl Work<'_> {
     fn has_deleted_rows(&self, segment: &Segment, deletes: &Deletes) -> Result<bool, Error> {
         self.inner.check_open()?;
         let mut reader = BlockReader::of(&self.file, self.chunk);
-        for block in
-            (0..segment.block_count()).filter(|block| deletes.concern_block(segment, *block))
-        {
-            let csns = reader.csns(segment, block)?;
-            let column = |name: &str| {
-                let position = segment.schema().index_of(name).ok();
-                position.map(|at| reader.column(segment, block, at)).transpose()
-            };
-            if deletes.kept(&csns, None, column)?.is_some() {
+        for block in 0..segment.block_count() {
+            if reader.kept(segment, block, deletes)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn has_remaining_rows(&self, segment: &Segment, deletes: &Deletes) -> Result<bool, Error> {
+        let mut reader = BlockReader::of(&self.file, self.chunk);
+        // They are most likely among the youngest.
+        for block in (0..segment.block_count()).rev() {
+            if reader.kept(segment, block, deletes)?.is_none_or(|kept| kept.true_count() > 0) {
                 return Ok(true);
             }
         }

@@ -175,9 +175,9 @@ impl Blocks {
         Ok(exact::passing(&term.test, &older(field, 1)?).value(0))
     }
 
-    /// Returns true if rows that the scan would see may be deleted.
-    pub(super) fn has_deletes(&self) -> bool {
-        self.deletes.is_some()
+    /// Returns the deletes that the scan sees, unless there are none.
+    pub(super) fn deletes(&self) -> Option<&Deletes> {
+        self.deletes.as_ref()
     }
 
     /// Drops the extents kept for the next block.
@@ -363,7 +363,7 @@ impl Blocks {
 
     /// Returns true if [`Blocks::select`] reads this column of rows that pass some terms already.
     pub(super) fn needs_column(&self, name: &str, passed: &[usize], more: &[Term]) -> bool {
-        self.has_deletes()
+        self.deletes.is_some()
             || self.columns.column_with_name(name).is_some()
             || self.terms_except(passed).chain(more).any(|term| term.column == name)
             || self.text_filters.iter().any(|filter| filter.column.name() == name)
@@ -386,6 +386,7 @@ impl Blocks {
         let batch = &slice.rows;
         let rows = batch.num_rows();
         let mut left = RowSelection::all(rows);
+        slice.alive.iter().for_each(|alive| left.and(alive));
         for term in self.terms_except(&slice.passed_terms).chain(more) {
             match batch.column_by_name(&term.column) {
                 Some(array) => left.and(exact::passing(&term.test, array).values()),
@@ -402,6 +403,7 @@ impl Blocks {
             let kept =
                 deletes.kept(&slice.commits().collect::<Vec<_>>(), Some(&left.bits()), column)?;
             if let Some(kept) = kept {
+                slice.count_deleted(deletes, &(&left.bits() & &!kept.values()))?;
                 left.and(kept.values());
             }
         }

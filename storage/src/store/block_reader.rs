@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::{
+    array::{ArrayRef, BooleanArray, RecordBatch},
+    buffer::BooleanBuffer,
+};
 use bytes::Bytes;
 use hypertide_proto::ids::ChunkId;
 
@@ -10,6 +13,7 @@ use super::file::{ChunkFile, segment_error};
 use crate::{
     Error,
     segment::{Place, Segment},
+    tombstone::Deletes,
 };
 
 /// Reader for blocks of a chunk's segments. It bypasses the cache of extents, and keeps the one that each column used
@@ -56,6 +60,26 @@ impl<'a> BlockReader<'a> {
         let extent = self.extent(segment, column, segment.csn_place(block))?;
         let csns = segment.decode_csns(block, &extent);
         csns.map_err(|error| segment_error(self.chunk, error))
+    }
+
+    /// Returns a mask of the rows of a block that are not deleted; `None` for all. Decodes only the columns that the deletes compare.
+    pub(crate) fn kept(
+        &mut self,
+        segment: &Segment,
+        block: usize,
+        deletes: &Deletes,
+    ) -> Result<Option<BooleanArray>, Error> {
+        if deletes.is_dead_block((segment, block)) {
+            return Ok(Some(BooleanBuffer::new_unset(segment.block_rows(block).count()).into()));
+        }
+        if !deletes.concern_block(segment, block) {
+            return Ok(None);
+        }
+        let csns = self.csns(segment, block)?;
+        deletes.kept(&csns, None, |name| {
+            let position = segment.schema().index_of(name).ok();
+            position.map(|at| self.column(segment, block, at)).transpose()
+        })
     }
 
     fn extent(

@@ -64,6 +64,9 @@ impl Rewrites {
                 compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO)?;
                 if inner.file(chunk)?.is_some_and(|file| !file.header().garbage.is_empty()) {
                     self.unerased.entry(chunk).or_insert(now);
+                    if !is_cold {
+                        compact::shrink_wasteful(inner, chunk, Duration::ZERO)?;
+                    }
                 }
                 Ok(())
             });

@@ -1,8 +1,8 @@
-//! Rows of segments that are known to be deleted, so that scans pass over them until a purge removes them.
+//! Rows that are known to be deleted, so that scans pass over them until a purge removes them.
 //!
 //! A small table that changes all the time consists mostly of such rows. Without these findings, each scan would compare all
 //! versions of the last minutes with the deletes. A block is examined once its deleted rows have cost scans as much as the
-//! examination does, so that this at most doubles their work.
+//! examination does, so that this at most doubles their work. A batch in memory counts as a block.
 
 use std::{
     collections::HashMap,
@@ -21,8 +21,9 @@ const VISIT_COST: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct DeadRows(Mutex<HashMap<SegmentKey, Vec<BlockFinding>>>);
 
+/// The deleted rows of one block, as far as they are known.
 #[derive(Clone, Debug, Default)]
-struct BlockFinding {
+pub(crate) struct BlockFinding {
     /// The finding holds at this and all later snapshots.
     since: Csn,
     /// The rows that may be visible; `None` for all.
@@ -37,6 +38,33 @@ impl BlockFinding {
     fn is_dead_at(&self, snapshot: Csn) -> bool {
         self.is_dead && self.since <= snapshot
     }
+
+    /// Returns the rows that may be visible; `None` for all.
+    pub(super) fn alive_at(&self, snapshot: Csn) -> Option<BooleanBuffer> {
+        self.alive.clone().filter(|_| self.since <= snapshot)
+    }
+
+    /// Counts the deleted rows that a scan has compared. Returns true if that scan should examine all `rows` of the block.
+    pub(super) fn count_wasted(&mut self, snapshot: Csn, deleted: usize, rows: usize) -> bool {
+        // An older reader would find nothing new.
+        if snapshot < self.since {
+            return false;
+        }
+        self.wasted += deleted + VISIT_COST;
+        let is_due = self.wasted >= rows;
+        if is_due {
+            self.wasted = 0;
+        }
+        is_due
+    }
+
+    /// Records that only the rows in `alive` may be visible at the snapshot `since` and later.
+    pub(super) fn note(&mut self, since: Csn, alive: BooleanBuffer) {
+        if self.since <= since {
+            let is_dead = alive.count_set_bits() == 0;
+            *self = Self { since, alive: Some(alive), is_dead, wasted: 0 };
+        }
+    }
 }
 
 impl DeadRows {
@@ -44,7 +72,8 @@ impl DeadRows {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change<T>(
+    /// Changes the finding about a block.
+    pub(super) fn change<T>(
         &self,
         (segment, block): (&Segment, usize),
         change: impl FnOnce(&mut BlockFinding) -> T,
@@ -80,9 +109,7 @@ impl DeadRows {
         (segment, block): (&Segment, usize),
         snapshot: Csn,
     ) -> Option<BooleanBuffer> {
-        let all = self.lock();
-        let finding = all.get(&segment.key())?.get(block)?;
-        finding.alive.clone().filter(|_| finding.since <= snapshot)
+        self.lock().get(&segment.key())?.get(block)?.alive_at(snapshot)
     }
 
     /// Like [`Self::alive`], for a whole segment.
@@ -96,37 +123,5 @@ impl DeadRows {
             }
         }
         Some(rows.finish())
-    }
-
-    /// Counts the deleted rows that a scan has compared. Returns true if that scan should examine the block.
-    pub(super) fn count_wasted(
-        &self,
-        (segment, block): (&Segment, usize),
-        snapshot: Csn,
-        deleted: usize,
-    ) -> bool {
-        let rows = segment.block_rows(block);
-        self.change((segment, block), |finding| {
-            // An older reader would find nothing new.
-            if snapshot < finding.since {
-                return false;
-            }
-            finding.wasted += deleted + VISIT_COST;
-            let is_due = finding.wasted as u64 >= rows.end - rows.start;
-            if is_due {
-                finding.wasted = 0;
-            }
-            is_due
-        })
-    }
-
-    /// Records that only the rows in `alive` may be visible at the snapshot `since` and later.
-    pub(super) fn note(&self, block: (&Segment, usize), since: Csn, alive: BooleanBuffer) {
-        let is_dead = alive.count_set_bits() == 0;
-        self.change(block, |finding| {
-            if finding.since <= since {
-                *finding = BlockFinding { since, alive: Some(alive), is_dead, wasted: 0 };
-            }
-        });
     }
 }

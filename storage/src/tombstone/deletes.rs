@@ -1,6 +1,6 @@
 //! Compares rows with the deletes that a reader sees.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arrow::{
     array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, UInt32Array},
@@ -11,8 +11,8 @@ use arrow::{
 };
 use hypertide_proto::{ids::Csn, predicate::Term};
 
-use super::{Column, DeleteLog, Tombstone, converter, plain};
-use crate::{Error, scan::older, segment::Segment};
+use super::{BlockFinding, Column, DeleteLog, Tombstone, converter, plain};
+use crate::{Error, scan::older, segment::Segment, store::lock};
 
 /// The deletes that a scan sees. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -43,11 +43,6 @@ impl Deletes {
     /// Returns true if the reader sees no delete.
     pub(crate) fn is_empty(&self) -> bool {
         self.logs().all(|log| log.last_up_to(self.snapshot).is_none())
-    }
-
-    /// Returns true if they may delete rows of this segment.
-    pub(crate) fn concern(&self, segment: &Segment) -> bool {
-        self.any(segment.csn_range().0, |tombstone| tombstone.concerns(segment))
     }
 
     /// Returns true if they may delete rows of this block.
@@ -90,15 +85,48 @@ impl Deletes {
         let among = alive.as_ref().map_or_else(|| among.clone(), |alive| among & alive);
         let kept = self.kept_among(csns, &among, &mut column)?;
         let deleted = among.count_set_bits() - kept.count_set_bits();
-        if deleted > 0 && known.count_wasted(block, self.snapshot, deleted) {
-            // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
-            let committed = Self { own: None, ..self.clone() };
-            let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
-            let alive = committed.kept_among(csns, &alive, &mut column)?;
-            let commits = committed.logs().filter_map(|log| log.last_up_to(self.snapshot));
-            known.note(block, commits.max().unwrap_or(self.snapshot), alive);
+        let is_due = |own: &mut BlockFinding| own.count_wasted(self.snapshot, deleted, csns.len());
+        if deleted > 0 && known.change(block, is_due) {
+            let (since, alive) = self.examine(csns, alive, &mut column)?;
+            known.change(block, |finding| finding.note(since, alive));
         }
         Ok(kept)
+    }
+
+    /// Like [`Self::alive_rows`], for the batch in memory that has this finding.
+    pub(crate) fn alive_in_batch(&self, finding: &Mutex<BlockFinding>) -> Option<BooleanBuffer> {
+        lock(finding).alive_at(self.snapshot)
+    }
+
+    /// Counts the `deleted` rows that the reader has met in a batch that was committed at `csn`, and renews its finding if that is due.
+    pub(crate) fn count_in_batch(
+        &self,
+        (batch, csn): (&RecordBatch, Csn),
+        finding: &Mutex<BlockFinding>,
+        deleted: usize,
+    ) -> Result<(), Error> {
+        if lock(finding).count_wasted(self.snapshot, deleted, batch.num_rows()) {
+            let csns = vec![csn.0; batch.num_rows()];
+            let mut column = |name: &str| Ok(batch.column_by_name(name).map(Arc::clone));
+            let (since, alive) = self.examine(&csns, self.alive_in_batch(finding), &mut column)?;
+            lock(finding).note(since, alive);
+        }
+        Ok(())
+    }
+
+    /// Compares all rows of a block that may be `alive`. Returns the first snapshot at which the others are deleted, and those that remain.
+    fn examine(
+        &self,
+        csns: &[u64],
+        alive: Option<BooleanBuffer>,
+        column: &mut Column<'_>,
+    ) -> Result<(Csn, BooleanBuffer), Error> {
+        // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
+        let committed = Self { own: None, ..self.clone() };
+        let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
+        let commits = committed.logs().filter_map(|log| log.last_up_to(self.snapshot));
+        let since = commits.max().unwrap_or(self.snapshot);
+        Ok((since, committed.kept_among(csns, &alive, column)?))
     }
 
     fn kept_among(

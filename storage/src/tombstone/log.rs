@@ -210,6 +210,17 @@ impl DeleteLog {
         self.read().commits.range(..=csn).next_back().map(|(csn, _)| *csn)
     }
 
+    /// Returns the last commit whose rows the deletes up to `csn` may concern.
+    pub(crate) fn last_snapshot_up_to(&self, csn: Csn) -> Csn {
+        let log = self.read();
+        let passing = log.passing.iter().map(|delete| (delete.csn, delete.tombstone.snapshot));
+        let all = passing.chain(log.tables.iter().flat_map(RowTable::deletes));
+        all.filter(|(commit, _)| *commit <= csn)
+            .map(|(_, snapshot)| snapshot)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Returns the deletes of these commits in their stored form. Equal logs give equal runs.
     pub(crate) fn to_run(&self, commits: impl RangeBounds<Csn>) -> Result<DeleteRun, Error> {
         let log = self.read();

@@ -72,6 +72,11 @@ impl RowTable {
         self.deletes.push((delete, start..next_number(&self.listed)));
     }
 
+    /// Returns the deletes in order of arrival.
+    pub(super) fn deletes(&self) -> impl Iterator<Item = RowDelete> {
+        self.deletes.iter().map(|(delete, _)| *delete)
+    }
+
     /// Returns a bit for each of these rows with their commits, which is set if a reader at `snapshot` no longer sees it.
     pub(super) fn are_deleted<'a>(
         &self,

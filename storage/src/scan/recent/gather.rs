@@ -26,11 +26,10 @@ pub(super) struct GatheredRows {
     schema: SchemaRef,
     /// Positions of the columns to copy.
     columns: Vec<usize>,
-    batches: Vec<PartBatch>,
+    /// Each with the number of its rows.
+    batches: Vec<(PartBatch, usize)>,
     /// For each row, the position of its batch and its position in that.
     rows: Vec<(usize, usize)>,
-    /// Commit of each row.
-    commits: Vec<u64>,
     string_bytes: usize,
 }
 
@@ -40,14 +39,7 @@ impl GatheredRows {
         let schema = batch.rows().schema();
         let columns =
             (0..schema.fields().len()).filter(|at| is_needed(schema.field(*at).name())).collect();
-        Self {
-            schema,
-            columns,
-            batches: Vec::new(),
-            rows: Vec::new(),
-            commits: Vec::new(),
-            string_bytes: 0,
-        }
+        Self { schema, columns, batches: Vec::new(), rows: Vec::new(), string_bytes: 0 }
     }
 
     /// Adds rows of a batch. Returns false, and adds none, if they have other columns or do not fit.
@@ -66,18 +58,18 @@ impl GatheredRows {
         }
         self.string_bytes = bytes;
         self.rows.extend(rows.iter().map(|row| (self.batches.len(), *row as usize)));
-        self.commits.resize(self.rows.len(), batch.commit.0);
-        self.batches.push(batch.clone());
+        self.batches.push((batch.clone(), rows.len()));
         true
     }
 
-    /// Returns the rows, without dictionaries, and the commit of each.
-    pub(super) fn finish(self) -> Result<(RecordBatch, Vec<u64>), ArrowError> {
+    /// Returns the rows, without dictionaries, and their batches.
+    pub(super) fn finish(self) -> Result<(RecordBatch, Vec<(PartBatch, usize)>), ArrowError> {
         let mut fields = Vec::with_capacity(self.columns.len());
         let mut arrays = Vec::with_capacity(self.columns.len());
         for position in &self.columns {
             let field = self.schema.field(*position);
-            let sources = self.batches.iter().map(|batch| batch.rows().column(*position).as_ref());
+            let sources =
+                self.batches.iter().map(|(batch, _)| batch.rows().column(*position).as_ref());
             let sources: Vec<&dyn Array> = sources.collect();
             let array = match plain_type(field.data_type()) {
                 DataType::Utf8 => self.copy_texts(&sources)?,
@@ -89,7 +81,7 @@ impl GatheredRows {
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows.len()));
         let rows =
             RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)?;
-        Ok((rows, self.commits))
+        Ok((rows, self.batches))
     }
 
     /// Copies a column that each batch may hold as a dictionary of its own.

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use arrow::array::RecordBatch;
+use arrow::{array::RecordBatch, buffer::BooleanBuffer};
 use hypertide_proto::predicate::{Term, Test, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -80,14 +80,19 @@ impl RowSearch {
         decided.map(|term| term.position).collect()
     }
 
-    /// Returns the rows that pass these terms, in order; `None` if they may be many.
-    pub(super) fn find_rows(&self, batch: &PartBatch) -> Option<Vec<u32>> {
+    /// Returns the rows that may be `alive` and pass these terms, in order; `None` if they may be many.
+    pub(super) fn find_rows(
+        &self,
+        batch: &PartBatch,
+        alive: Option<&BooleanBuffer>,
+    ) -> Option<Vec<u32>> {
+        let count = batch.rows().num_rows();
+        let alive_count = alive.map_or(count, BooleanBuffer::count_set_bits);
         let mut columns =
             self.null_columns.iter().filter_map(|own| batch.rows().column_by_name(own));
-        if columns.any(|values| values.logical_null_count() == 0) {
+        if alive_count == 0 || columns.any(|values| values.logical_null_count() == 0) {
             return Some(Vec::new());
         }
-        let count = batch.rows().num_rows();
         let mut undecided = Vec::with_capacity(self.terms.len());
         let mut found = None;
         for term in &self.terms {
@@ -109,8 +114,15 @@ impl RowSearch {
             }
             undecided.push((&term.wanted, column));
         }
-        let mut rows =
-            found.or_else(|| (count <= FEW_ROWS).then(|| (0..count as u32).collect()))?;
+        let mut rows = match (found, alive) {
+            (None, _) if alive_count > FEW_ROWS => return None,
+            (None, None) => (0..count as u32).collect(),
+            (None, Some(alive)) => alive.set_indices_u32().collect(),
+            (Some(mut rows), alive) => {
+                rows.retain(|row| alive.is_none_or(|alive| alive.value(*row as usize)));
+                rows
+            }
+        };
         for (wanted, column) in undecided {
             wanted.retain_rows(&mut rows, column);
         }

@@ -3,7 +3,7 @@
 use hypertide_proto::predicate::{Term, Test, Value};
 
 use super::*;
-use crate::{IndexKey, IndexLookup};
+use crate::{IndexKey, IndexLookup, OwnParts};
 
 /// Returns one delete of the rows with these numbers.
 fn delete_all(snapshot: u64, numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
@@ -123,4 +123,95 @@ fn a_block_of_deleted_rows_leaves_the_cache_of_columns() {
         (found, store.inner.files.caches().columns.stats().bytes > 0)
     };
     assert_eq!([1, 2, 2, 1].map(Csn).map(look_up), [(1, true), (0, false), (0, false), (1, true)]);
+}
+
+/// Scans a chunk, and returns the number of its rows and the number of those that were read in vain.
+fn scan_counting(store: &ChunkStore, snapshot: u64, own: Option<OwnParts>) -> (u64, u64) {
+    let (columns, predicate) = (numbers([]).schema(), Predicate::default());
+    let (last, snapshot) = (Csn(0), Csn(snapshot));
+    let request = ScanRequest { chunk: CHUNK, last, snapshot, own, columns, predicate };
+    let mut scan = store.scan(request).expect("it starts");
+    scan.by_ref().for_each(|batch| drop(batch.expect("it is read")));
+    (scan.stats().rows, scan.stats().rows_skipped)
+}
+
+#[test]
+fn scans_pass_over_the_old_versions_in_memory() {
+    // Small parts are gathered, and large ones are read in slices.
+    for count in [100, 10_000] {
+        let dir = directory();
+        let store = ChunkStore::open(config(dir.path())).expect("it opens");
+        write(&store, CHUNK, 1, rows(0..count + 1));
+        for seq in 2..=20 {
+            write(&store, CHUNK, seq, [delete_all(seq - 1, 0..count), rows(0..count)].concat());
+        }
+        write(&store, CHUNK, 21, delete_all(20, 0..count / 2));
+        let count = count as u64;
+        assert_eq!(scan_counting(&store, 20, None), (count + 1, 19 * count));
+        assert_eq!(scan_counting(&store, 20, None), (count + 1, 0));
+        for snapshot in [21, 21, 21, 1, 10, 20, 21] {
+            let visible = if snapshot == 21 { count / 2 } else { count };
+            assert_eq!(scan_counting(&store, snapshot, None).0, visible + 1);
+        }
+    }
+}
+
+#[test]
+fn rows_in_memory_outlive_the_deletes_of_an_open_transaction() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..10));
+    write(&store, CHUNK, 2, delete_all(1, 0..2));
+    let open = prepare_commit(&store, CHUNK, 3, delete_all(2, 2..9)).txn;
+    for _ in 0..2 {
+        assert_eq!(scan_counting(&store, 2, Some(OwnParts::all(open))).0, 1);
+        assert_eq!(scan_counting(&store, 2, None), (8, 0));
+    }
+}
+
+#[test]
+fn a_purge_drops_dead_segments_and_keeps_young_ones() {
+    let dir = directory();
+    let config = StoreConfig { version_age: Duration::ZERO, ..config(dir.path()) };
+    let mut store = ChunkStore::open(config.clone()).expect("it opens");
+    store.hold_snapshot(Csn(5), PATIENCE);
+    let scattered = || vec![batch::encode(&numbers((0..100).map(|n| n * n))).expect("it encodes")];
+    for seq in 1..=7 {
+        write(&store, CHUNK, seq, [delete_all(seq - 1, 0..10_000), scattered()].concat());
+        store.flush(&[]).expect("it is flushed");
+    }
+    let names = |store: &ChunkStore| -> Vec<_> {
+        file(store, CHUNK).segments().iter().map(|segment| segment.key()).collect()
+    };
+    let before = names(&store);
+    rewrites::Rewrites::default().run(&store.inner, Instant::now());
+    for _ in 0..2 {
+        assert_eq!(names(&store), before[4..]);
+        assert!(matches!(scan(&store, CHUNK, 4), Err(Error::SnapshotTooOld { .. })));
+        assert_eq!([5, 6, 7].map(|csn| scan(&store, CHUNK, csn).expect("it is read")), [100; 3]);
+        assert_eq!(store.check(CHUNK).expect("it is checked").faults, []);
+        store.close();
+        drop(store);
+        store = ChunkStore::open(config.clone()).expect("it opens again");
+    }
+}
+
+#[test]
+fn a_purge_of_most_rows_releases_their_space_while_further_deletes_wait() {
+    let dir = directory();
+    let config = StoreConfig { version_age: Duration::ZERO, ..config(dir.path()) };
+    let store = ChunkStore::open(config).expect("it opens");
+    store.hold_snapshot(Csn(3), PATIENCE);
+    let random = (0..400_000_i64).map(|n| xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes()) as i64);
+    let random = vec![batch::encode(&numbers(random)).expect("it encodes")];
+    let all = Tombstone::passing(Csn(1), Predicate::default()).encode().expect("it encodes");
+    for (seq, parts) in (1..).zip([random, rows(0..10), vec![all], delete_all(3, 0..1)]) {
+        write(&store, CHUNK, seq, parts);
+        store.flush(&[]).expect("it is flushed");
+    }
+    let size = || store.inner.files.size(CHUNK).expect("it is there");
+    assert!(size() > 3 << 20);
+    rewrites::Rewrites::default().run(&store.inner, Instant::now());
+    assert!(size() < 1 << 20);
+    assert_eq!([3, 4].map(|csn| scan(&store, CHUNK, csn).expect("it is read")), [10, 9]);
 }
