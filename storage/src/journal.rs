@@ -63,7 +63,8 @@ const NAME_NEW: &str = "journal.redb.new";
 pub(crate) const LAZY_DELAY: Duration = Duration::from_millis(25);
 /// Payload bytes after which a group is closed, so that the first writer of a burst does not wait for the last.
 const GROUP_BYTES_MAX: usize = 32 << 20;
-const CACHE_BYTES: usize = 16 << 20;
+/// Size of redb's page cache. Parts are read back only at a start, so it serves little more than the index pages.
+const CACHE_BYTES: usize = 2 << 20;
 
 /// One change of the journal.
 #[derive(Debug)]

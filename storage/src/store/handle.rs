@@ -33,7 +33,7 @@ use crate::Error;
 
 /// Size of redb's page cache, which each open file has and fills with all that is written. Only index pages need it, because
 /// extents are kept in the store's own cache.
-const CACHE_BYTES: usize = 128 << 10;
+const CACHE_BYTES: usize = 32 << 10;
 
 /// The open databases of a store, with a limit on their number.
 #[derive(Debug)]
