@@ -8,7 +8,7 @@ use std::{
 use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{Replica, Replicas};
-use crate::store::DELETES_COST_MAX;
+use crate::store::DELETES_COST_HIGH;
 
 /// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
 const COMMITS_MAX: usize = 256;
@@ -76,8 +76,8 @@ impl Replicas {
 
     /// Returns chunks whose deleted rows are due for a purge: all their deletes are older than `age`, or the first is older
     /// than twice that. The second condition keeps a chunk with a steady stream of deletes from being rewritten all the
-    /// time. If there are so many that more may soon be refused, it is enough that one of [`PURGED_SHARE`] is older than
-    /// `age`. Deletes after `held`, the oldest snapshot in use, are not due.
+    /// time. So does the third: those older than `age` cost more than is left below [`DELETES_COST_HIGH`], and are at least one of
+    /// [`PURGED_SHARE`]. Deletes after `held`, the oldest snapshot in use, are not due.
     pub(crate) fn with_deletes(
         &self,
         age: Duration,
@@ -97,8 +97,11 @@ impl Replicas {
                 let cost_up_to = |last| -> u64 {
                     replica.deleted_at.range(..=last).map(|(_, deletes)| deletes.cost).sum()
                 };
-                replica.stored.deletes >= DELETES_COST_MAX / 4
-                    && cost_up_to(aged.min(held)) * PURGED_SHARE >= cost_up_to(Csn(u64::MAX))
+                // The sums visit every commit, and cannot suffice below half of the limit.
+                replica.stored.deletes >= DELETES_COST_HIGH / 2 && {
+                    let (old, all) = (cost_up_to(aged.min(held)), cost_up_to(Csn(u64::MAX)));
+                    old + all >= DELETES_COST_HIGH && old * PURGED_SHARE >= all
+                }
             };
             let is_overdue = replica.deleted_at.first_key_value().is_some_and(old);
             all_seen && aged == Csn(u64::MAX) || is_overdue || many()
@@ -110,7 +113,7 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chunk::Stored;
+    use crate::{chunk::Stored, store::DELETES_COST_MAX};
 
     const CHUNK: ChunkId = ChunkId(1);
 
@@ -131,7 +134,8 @@ mod tests {
     #[test]
     fn a_steady_stream_of_deletes_is_purged_by_age_and_earlier_by_number() {
         assert_eq!(first_purge(|_| 1), Some(121));
-        assert_eq!(first_purge(|_| DELETES_COST_MAX / 128), Some(69));
+        assert_eq!(first_purge(|_| DELETES_COST_MAX / 128), Some(78));
+        assert_eq!(first_purge(|_| DELETES_COST_MAX / 80), Some(69));
     }
 
     #[test]

@@ -49,6 +49,8 @@ use crate::{
 const KEPT_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of chosen rows of a block that are kept in the cache of rows.
 const CACHED_ROWS_MAX: usize = 64;
+/// A lookup tests only the remaining rows of a block if they are at most its rows divided by this number.
+const TESTED_SHARE: usize = 4;
 
 /// Chooses the useful rows of a block by one column, before the others are decoded.
 pub(super) trait RowChoice {
@@ -265,7 +267,7 @@ impl Blocks {
         })
     }
 
-    /// Returns the stored rows of a block that pass the predicate; `None` if the block is excluded without decoding it.
+    /// Returns the rows of a block that pass the predicate, perhaps without deleted ones; `None` if the block is excluded without decoding it.
     fn passing_rows(
         &mut self,
         place: &Place,
@@ -288,8 +290,12 @@ impl Blocks {
         if let Some(ranges) = indexed {
             left.and(&mask_of(left.rows, ranges));
         }
+        let deletes = self.deletes.as_ref().filter(|_| place.is_looked_up);
+        let alive = deletes.and_then(|own| own.alive_in_block((segment, *block)));
+        alive.iter().for_each(|alive| left.and(alive));
         self.leave_out_failing(place, &Arc::clone(&self.terms), (&mut left, decoded), stats)?;
-        if let Some(name) = name.filter(|_| left.count() == 0) {
+        // Older snapshots may see a deleted row that passes.
+        if let Some(name) = name.filter(|_| left.count() == 0 && alive.is_none()) {
             self.note_empty(name);
         }
         Ok(Some(left))
@@ -542,9 +548,10 @@ impl Blocks {
                 slot.insert(self.decode(place, (position, wanted), stats)?);
             }
             if let Some(array) = decoded.get(&position) {
-                match place.indexed {
-                    Some(_) => left.test_each(&term.test, array)?,
-                    None => left.and(exact::passing(&term.test, array).values()),
+                let are_few = place.is_looked_up && left.count() * TESTED_SHARE <= left.rows;
+                match are_few || place.indexed.is_some() {
+                    true => left.test_each(&term.test, array)?,
+                    false => left.and(exact::passing(&term.test, array).values()),
                 }
             }
         }

@@ -15,6 +15,8 @@ use crate::{
 
 /// Number of blocks up to which testing their rows is as quick as an index.
 const UNINDEXED_BLOCKS_MAX: usize = 2;
+/// The same for the rows of a segment whose texts are compared.
+const UNINDEXED_TEXTS_MAX: u64 = 256;
 /// An index is of use if it leaves at most the rows of a segment divided by this number, or else so few.
 const FOUND_SHARE: usize = 32;
 const FEW_ROWS: usize = 64;
@@ -76,6 +78,14 @@ impl IndexLookup {
         };
         let zone = self.key.column().and_then(|column| segment.zone(column));
         zone.map_or(0, passing) > found_rows_max(segment) as u64
+    }
+
+    /// Returns true if it lists texts, and a small segment has too many to compare them one by one.
+    fn searches_texts_in(&self, segment: &Segment) -> bool {
+        let lists_texts = |test: &Test| matches!(test, Test::In(all) if matches!(all[..], [Value::Text(_) | Value::Bytes(_), ..]));
+        self.tests.iter().any(lists_texts)
+            && segment.rows() > UNINDEXED_TEXTS_MAX
+            && segment.block_count() <= UNINDEXED_BLOCKS_MAX
     }
 
     fn needed_key(&self) -> Cow<'_, IndexKey> {
@@ -161,11 +171,12 @@ impl Scan {
             // The range of a queue begins with the rows that were taken from it.
             let alive =
                 |own: &Self| (!lookup.has_list()).then(|| own.blocks.alive_rows(segment))?;
-            if self.is_decided_by_zones(segment, lookup) {
-                if lookup.has_list() && self.has_few_blocks(segment, |_| true) {
-                    unlisted = IndexedRows::InFewBlocks;
-                }
-            } else if let Some(index) = self.index_of(segment, &lookup.needed_key())
+            let is_decided = self.is_decided_by_zones(segment, lookup);
+            if is_decided && lookup.has_list() && self.has_few_blocks(segment, |_| true) {
+                unlisted = IndexedRows::InFewBlocks;
+            }
+            if (!is_decided || lookup.searches_texts_in(segment))
+                && let Some(index) = self.index_of(segment, &lookup.needed_key())
                 && let Some(mut rows) =
                     index.find(&lookup.tests, lookup.with_nulls, alive(self).as_ref(), most)
             {

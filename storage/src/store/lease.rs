@@ -15,14 +15,12 @@ use std::{
 
 use hypertide_proto::ids::{ChunkId, Csn};
 
-use super::{ChunkStore, DELETES_COST_MAX, Inner, lock};
+use super::{ChunkStore, DELETES_COST_HIGH, Inner, lock};
 
 /// Maximum duration of a lease, so that a mistaken request cannot fill the disk.
 const LEASE_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of leases; beyond it, the one that ends first is dropped.
 const LEASES_MAX: usize = 1024;
-/// Cost of a chunk's deletes from which on leases do not delay their purge. The rest leaves time for the rewrite.
-const LEASED_COST_MAX: u64 = DELETES_COST_MAX / 4 * 3;
 /// Free disk space below which leases yield, as a multiple of the reserve.
 const LEASED_RESERVES_MIN: u64 = 2;
 /// Stands for the oldest leased snapshot if there is none.
@@ -67,7 +65,7 @@ impl Inner {
 
     /// Returns the oldest leased snapshot for which a purge of this chunk keeps deleted rows.
     pub(crate) fn kept_snapshot_of(&self, chunk: ChunkId, now: Instant) -> Csn {
-        let yields = self.replicas().deletes_cost(chunk) >= LEASED_COST_MAX;
+        let yields = self.replicas().deletes_cost(chunk) >= DELETES_COST_HIGH;
         if yields { NO_LEASE } else { self.kept_snapshot(now) }
     }
 
@@ -79,7 +77,7 @@ impl Inner {
             |kept| replicas.with_deletes(self.config.version_age, kept, (self.opened, now));
         let mut due = due_at(kept);
         if kept < NO_LEASE {
-            let yields = |chunk: &ChunkId| replicas.deletes_cost(*chunk) >= LEASED_COST_MAX;
+            let yields = |chunk: &ChunkId| replicas.deletes_cost(*chunk) >= DELETES_COST_HIGH;
             due.retain(|chunk| !yields(chunk));
             due.extend(due_at(NO_LEASE).into_iter().filter(yields));
         }

@@ -71,6 +71,11 @@ impl Deletes {
         self.committed.first()?.dead_rows.alive_rows(segment, self.snapshot)
     }
 
+    /// Like [`Self::alive_rows`], for one block.
+    pub(crate) fn alive_in_block(&self, block: (&Segment, usize)) -> Option<BooleanBuffer> {
+        self.committed.first()?.dead_rows.alive(block, self.snapshot)
+    }
+
     /// Returns the rows of a block that are in `among` and not deleted. It compares none that earlier scans found deleted.
     /// The other arguments are those of [`Deletes::kept`].
     pub(crate) fn kept_in_block(
@@ -81,7 +86,7 @@ impl Deletes {
         mut column: impl FnMut(&str) -> Result<Option<ArrayRef>, Error>,
     ) -> Result<BooleanBuffer, Error> {
         let known = &self.committed.first().expect("a segment's file has a log").dead_rows;
-        let alive = known.alive(block, self.snapshot);
+        let alive = self.alive_in_block(block);
         let among = alive.as_ref().map_or_else(|| among.clone(), |alive| among & alive);
         let kept = self.kept_among(csns, &among, &mut column)?;
         let deleted = among.count_set_bits() - kept.count_set_bits();

@@ -215,3 +215,38 @@ fn a_purge_of_most_rows_releases_their_space_while_further_deletes_wait() {
     assert!(size() < 1 << 20);
     assert_eq!([3, 4].map(|csn| scan(&store, CHUNK, csn).expect("it is read")), [10, 9]);
 }
+
+/// Returns rows with a name for each of these numbers.
+fn names(numbers_of: std::ops::Range<i64>) -> RecordBatch {
+    let names = numbers_of.map(|number| format!("device-{number}"));
+    let names = arrow::array::StringArray::from_iter_values(names);
+    RecordBatch::try_from_iter([("name", Arc::new(names) as _)]).expect("one column")
+}
+
+fn look_up_name(store: &ChunkStore, snapshot: u64, name: &str) -> usize {
+    let test = Test::In(vec![Value::Text(name.to_owned())]);
+    let lookup = IndexLookup::new(IndexKey::of_column("name"), vec![test.clone()]);
+    let predicate = Predicate { terms: vec![Term { column: "name".to_owned(), test }] };
+    let (columns, last, snapshot, own) = (names(0..0).schema(), Csn(0), Csn(snapshot), None);
+    let request = ScanRequest { chunk: CHUNK, last, snapshot, own, columns, predicate };
+    let scan = store.scan(request).expect("it starts").with_lookups(vec![lookup]);
+    scan.map(|batch| batch.expect("it is read").num_rows()).sum()
+}
+
+#[test]
+fn texts_of_a_small_table_are_indexed_and_older_snapshots_find_deleted_ones() {
+    for (count, is_indexed) in [(100, false), (1_000, true)] {
+        let dir = directory();
+        let store = ChunkStore::open(config(dir.path())).expect("it opens");
+        write(&store, CHUNK, 1, vec![batch::encode(&names(0..count)).expect("it encodes")]);
+        let listed = Some(Listed::of(&names(1..count)).expect("it is small"));
+        let delete = Tombstone { listed, ..delete(1, 0) };
+        write(&store, CHUNK, 2, vec![delete.encode().expect("it encodes")]);
+        store.flush(&[]).expect("it is flushed");
+        for _ in 0..20 {
+            assert_eq!(["device-0", "device-7"].map(|name| look_up_name(&store, 2, name)), [1, 0]);
+        }
+        assert_eq!(look_up_name(&store, 1, "device-7"), 1);
+        assert_eq!(store.inner.files.caches().indexes.bytes() > 0, is_indexed);
+    }
+}
