@@ -20,20 +20,31 @@ BATCH_ROWS = 500
 PURGE_SECONDS = 120
 TAKE_JOBS = "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT {count} FOR UPDATE SKIP LOCKED)"
 TAKE_JOB = "DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)"
+COUNTERS = ["CREATE TABLE t (id bigserial PRIMARY KEY, n int)", "INSERT INTO t (n) SELECT 0 FROM generate_series(1, 1000)"]
+DEVICES = [
+    "CREATE TABLE t (name text PRIMARY KEY, id int, n numeric, seen timestamptz, tags jsonb)",
+    "INSERT INTO t SELECT 'device-' || i, i, 0, now(), jsonb_build_object('site', md5(i::text)) FROM generate_series(1, 1000) i"]
 
 
 class AgeingLoad(NamedTuple):
-    """A script that changes one of 1,000 rows, and statements that change a batch, which begins at the row `{first}`."""
+    """A table of 1,000 rows, a script that changes one, and statements that change a batch, which begins at the row `{first}`."""
 
+    table: list[str]
     script: PgbenchScript
     batch: list[str]
 
 
 LOADS = {
     "updates": AgeingLoad(
+        COUNTERS,
         PgbenchScript("\\set id random(1, 1000)\nUPDATE t SET n = n + 1 WHERE id = :id", 8, "simple"),
         [f"UPDATE t SET n = n + 1 WHERE id >= {{first}} AND id < {{first}} + {BATCH_ROWS}"]),
+    "devices": AgeingLoad(
+        DEVICES,
+        PgbenchScript("\\set id random(1, 1000)\nUPDATE t SET n = n + 1, seen = now() WHERE name = 'device-' || :id", 8, "simple"),
+        [f"UPDATE t SET n = n + 1, seen = now() WHERE id >= {{first}} AND id < {{first}} + {BATCH_ROWS}"]),
     "queue": AgeingLoad(
+        COUNTERS,
         PgbenchScript(f"INSERT INTO t (n) VALUES (0);\n{TAKE_JOB}", 4, "simple"),
         [f"INSERT INTO t (n) SELECT 0 FROM generate_series(1, {BATCH_ROWS})", TAKE_JOBS.format(count=BATCH_ROWS)]),
 }
@@ -47,8 +58,8 @@ def measure(server: servers.RunningServer, load: AgeingLoad, seconds: int) -> tu
 
 
 def largest_mib(server: servers.RunningServer) -> int:
-    """Returns the resident memory of the largest node."""
-    return max(map(resident_mib, servers.read_endpoints(server.directory, "pid").values()))
+    """Returns the resident memory of the largest data node."""
+    return max(resident_mib(pid) for name, pid in servers.read_endpoints(server.directory, "pid").items() if name.startswith("d"))
 
 
 def main() -> None:
@@ -64,7 +75,7 @@ def main() -> None:
     for name in options.only or LOADS:
         with ExitStack() as cleanup:
             server = servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup)
-            server.execute("CREATE TABLE t (id bigserial PRIMARY KEY, n int)", "INSERT INTO t (n) SELECT 0 FROM generate_series(1, 1000)")
+            server.execute(*LOADS[name].table)
             new, new_mib = measure(server, LOADS[name], options.seconds)
             round_mibs = []
             for _ in range(options.rounds):

@@ -90,7 +90,9 @@ def main() -> None:
     for name in options.only or LOADS:
         rates = measure(name, os.environ["HYPERTIDE_BIN"], size)
         if options.baseline:
-            baseline[name] = (rates[0], measure(name, options.baseline, size)[0])
+            # Each version runs once before the other and once after it, since the second of two runs is often faster.
+            old = (measure(name, options.baseline, size)[0] + measure(name, options.baseline, size)[0]) / 2
+            baseline[name] = ((rates[0] + measure(name, os.environ["HYPERTIDE_BIN"], size)[0]) / 2, old)
         if not options.alone:
             for title, own, other in zip(LOADS[name].titles, rates, measure(name, None, size), strict=True):
                 rows.append([name, title.format(series=options.series), *map(page.format_number, (own, other, own / other))])
