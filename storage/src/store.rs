@@ -102,7 +102,8 @@ use stop::Stop;
 /// Maximum cost of a chunk's deletes whose rows are not purged yet: 4,096 predicates, each of which slows down every
 /// scan, or 4 million listed rows, which take memory.
 pub(crate) const DELETES_COST_MAX: u64 = 4 << 20;
-/// Cost of a chunk's deletes from which on leases do not delay their purge. The rest leaves time for the rewrite.
+/// Cost of a chunk's deletes that purges try to stay below, and from which on leases do not delay them. The rest leaves time
+/// for the rewrite.
 pub(crate) const DELETES_COST_HIGH: u64 = DELETES_COST_MAX / 4 * 3;
 /// Longest time that a scan waits while a chunk's file is being replaced, and the pause between two attempts.
 const SCAN_PATIENCE: Duration = Duration::from_secs(10);

@@ -74,10 +74,11 @@ impl Replicas {
         first.map_or(Csn(u64::MAX), |(csn, _)| Csn(csn.0.saturating_sub(1)))
     }
 
-    /// Returns chunks whose deleted rows are due for a purge: all their deletes are older than `age`, or the first is older
-    /// than twice that. The second condition keeps a chunk with a steady stream of deletes from being rewritten all the
-    /// time. So does the third: those older than `age` cost more than is left below [`DELETES_COST_HIGH`], and are at least one of
-    /// [`PURGED_SHARE`]. Deletes after `held`, the oldest snapshot in use, are not due.
+    /// Returns chunks whose deleted rows are due for a purge. Deletes after `held`, the oldest snapshot in use, are not due.
+    ///
+    /// - All deletes of the chunk are older than `age`.
+    /// - Or the first is older than twice that, so that a steady stream of deletes does not cause a purge all the time.
+    /// - Or those older than `age` cost more than is left below [`DELETES_COST_HIGH`], and enough for [`PURGED_SHARE`].
     pub(crate) fn with_deletes(
         &self,
         age: Duration,
@@ -97,7 +98,7 @@ impl Replicas {
                 let cost_up_to = |last| -> u64 {
                     replica.deleted_at.range(..=last).map(|(_, deletes)| deletes.cost).sum()
                 };
-                // The sums visit every commit, and cannot suffice below half of the limit.
+                // The sums visit every commit, so chunks with few stored deletes skip them.
                 replica.stored.deletes >= DELETES_COST_HIGH / 2 && {
                     let (old, all) = (cost_up_to(aged.min(held)), cost_up_to(Csn(u64::MAX)));
                     old + all >= DELETES_COST_HIGH && old * PURGED_SHARE >= all

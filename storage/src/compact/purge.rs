@@ -1,4 +1,4 @@
-//! Purges deleted rows that lie in few segments: replaces only these, inside the chunk's file and in one transaction.
+//! Purges deleted rows that lie in few segments, or fill whole ones: replaces only these, inside the chunk's file and in one transaction.
 //!
 //! In a table that changes all the time, the old segments have only deleted rows and the young ones none. So its purges drop
 //! the former, and the latter keep their indexes and what scans have found out about them.
@@ -26,7 +26,7 @@ use crate::{
     tombstone::{Deletes, RemainingDeletes},
 };
 
-/// A purge replaces at most one in this number of a chunk's bytes. Beyond that, a new file costs little more, and is compact.
+/// A purge encodes again at most one in this number of a chunk's bytes. Beyond that, a new file costs little more, and is compact.
 const REPLACED_SHARE: u64 = 2;
 
 /// A segment that a purge replaces.
@@ -96,7 +96,7 @@ impl Work<'_> {
         let below = header.compression.as_ref().map_or(0, |own| own.below);
         let log = self.file.deletes();
         let last_deleted = log.last_snapshot_up_to(self.purged);
-        // The last purge leaves a compact file.
+        // If no purge follows, dead segments count like others, so that a file with many of them is replaced at once.
         let is_last = log.last_up_to(Csn(u64::MAX)) == log.last_up_to(self.purged);
         let deletes = Deletes::at(self.purged, [log]);
         let mut room =

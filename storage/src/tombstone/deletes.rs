@@ -129,9 +129,10 @@ impl Deletes {
         // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
         let committed = Self { own: None, ..self.clone() };
         let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
+        let alive = committed.kept_among(csns, &alive, column)?;
+        // Afterwards, since the logs may grow during the comparison.
         let commits = committed.logs().filter_map(|log| log.last_up_to(self.snapshot));
-        let since = commits.max().unwrap_or(self.snapshot);
-        Ok((since, committed.kept_among(csns, &alive, column)?))
+        Ok((commits.max().unwrap_or(self.snapshot), alive))
     }
 
     fn kept_among(
