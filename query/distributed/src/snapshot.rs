@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::Image;
+use arrow::array::RecordBatch;
+use hypertide_meta::{Image, catalog::Table};
 use hypertide_proto::ids::Csn;
 
 use crate::OwnRows;
+
+/// Rows of ordinary tables in the form of chunk stores, each batch with the definition for which it was built.
+pub type BufferedRows = Arc<[(Arc<Table>, RecordBatch)]>;
 
 /// Snapshot that one statement reads, fixed when the statement begins.
 #[derive(Clone, Debug)]
@@ -16,6 +20,8 @@ pub struct Snapshot {
     pub csn: Csn,
     /// Rows of the session's open transaction that are visible too.
     pub own: Option<OwnRows>,
+    /// Its further rows, which no data node has yet. Only lookups read them, so no plan may run at such a snapshot.
+    pub buffered: Option<BufferedRows>,
     /// Older catalog image that `csn` belongs to; set only in a REPEATABLE READ transaction.
     pub view: Option<Arc<Image>>,
     /// True in a REPEATABLE READ transaction that changes nothing: tables are then read as they were in `view`,
@@ -33,6 +39,7 @@ impl Snapshot {
             csn: image.snapshot(),
             image,
             own: None,
+            buffered: None,
             view: None,
             dropped_too: false,
             is_before_writes: false,

@@ -54,6 +54,7 @@ use super::{
     context::QueryContext,
     query_plan::{result_columns, with_nested_types},
     reusable_query::PARAMETER_BYTES_MAX,
+    table_lookup::NEEDS_SENT_ROWS,
 };
 
 /// Number of executions that do not try a program after it has needed a plan.
@@ -158,7 +159,9 @@ impl RowProgram {
         let run = ProgramRun { execution: *execution, ctx, last_step: None };
         let rows = Box::pin(self.body.run(run)).await.inspect_err(|error| {
             tracing::debug!(state = error.state.0, "a row program needs a plan");
-            self.runs_to_skip.store(SKIPPED_RUNS, Ordering::Relaxed);
+            if error.state.0 != NEEDS_SENT_ROWS {
+                self.runs_to_skip.store(SKIPPED_RUNS, Ordering::Relaxed);
+            }
         });
         Some(StartedProgram { program: self, rows: rows.ok()? })
     }

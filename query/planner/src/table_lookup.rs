@@ -3,10 +3,13 @@
 //!
 //! A *key* is a column or an expression over columns, in a form whose values compare as those of zone maps do.
 
+mod buffered_rows;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
+    compute::concat_batches,
     datatypes::{DataType, Schema},
 };
 use datafusion::{
@@ -15,8 +18,9 @@ use datafusion::{
     logical_expr::{Expr, ExprSchemable as _, ident, lit},
 };
 use hypertide_distributed::{
-    ScanIndex, ScanOrder, ScanSpec,
+    ScanIndex, ScanOrder, ScanSpec, StatementContext,
     lookup::{KeyOrder, LOOKUP_ROWS_MAX, LookupShape, WantedRows},
+    route::ScanChunk,
     scalar::{has_values, value_of},
     scanned_field,
 };
@@ -33,6 +37,7 @@ use hypertide_sql::{
 };
 use hypertide_storage::IndexLookup;
 
+pub(crate) use self::buffered_rows::NEEDS_SENT_ROWS;
 use super::{
     context::QueryContext, filtered_scan::expression_test::is_for_all_statements,
     rules::indexed_key, stored_table::StoredTable,
@@ -46,6 +51,8 @@ const UNINDEXED_ROWS_MAX: u64 = 1 << 16;
 pub struct TableLookup {
     table: StoredTable,
     shape: LookupShape,
+    /// For each key that is a column, its position in the table.
+    key_columns: Vec<Option<usize>>,
     /// For each key, the name of the index that serves it.
     indexes: Vec<Option<String>>,
     /// The same for the order.
@@ -113,7 +120,9 @@ impl TableLookup {
         }
         let order_index =
             spec.order.as_ref().and_then(|order| spec.index_on(&order.column)).map(str::to_owned);
+        let position = |key: &Expr| table.table().columns.position(&key.try_as_col()?.name);
         Some(Self {
+            key_columns: keys.iter().map(position).collect(),
             table,
             shape: LookupShape::new(spec, compiled).ok()?,
             indexes,
@@ -197,9 +206,41 @@ impl TableLookup {
         let is_empty = chunks.iter().all(|chunk| {
             chunk.last == Csn(0) && own.is_none_or(|own| own.of_chunk(chunk.id).parts == 0)
         });
-        if is_empty || wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
-            return Ok(RecordBatch::new_empty(Arc::clone(&self.shape.schema)));
+        let none = || RecordBatch::new_empty(Arc::clone(&self.shape.schema));
+        if wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
+            return Ok(none());
         }
+        let used = self.list_used_indexes(&wanted);
+        let rows = match self.match_buffered(&wanted, &statement.snapshot)? {
+            None if is_empty => return Ok(none()),
+            Some(buffered) if is_empty || buffered.are_all => buffered.rows,
+            buffered => {
+                let is_narrow = wanted.first.is_some()
+                    || !used.is_empty()
+                    || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
+                if !is_narrow {
+                    return Err(needs_plan("no index has the rows"));
+                }
+                let stored = self.ask_node(&chunks, wanted, is_source, statement).await?;
+                match buffered {
+                    Some(own) => concat_batches(&self.shape.schema, [&stored, &own.rows])?,
+                    None => stored,
+                }
+            }
+        };
+        check_count(rows.num_rows())?;
+        let database = statement.snapshot.image.catalog.database_id();
+        let counts = IndexCounters { scans: 1, rows: rows.num_rows() as u64 };
+        statement.statistics.count_in_indexes(
+            database,
+            self.table.table().id,
+            &Vec::from_iter(used),
+            counts,
+        );
+        Ok(rows)
+    }
+
+    fn list_used_indexes(&self, wanted: &WantedRows) -> BTreeSet<&str> {
         let by_tests = |is_counted: fn(&Test) -> bool| {
             let tests = wanted.tests.iter().filter(move |(_, test)| is_counted(test));
             tests.filter_map(|(key, _)| self.index_of(*key))
@@ -216,34 +257,32 @@ impl TableLookup {
             used.extend(self.order_index.as_deref().filter(|_| wanted.first.is_some()));
             used.extend(by_tests(|_| true));
         }
-        let is_narrow = wanted.first.is_some()
-            || !used.is_empty()
-            || chunks.iter().map(|chunk| chunk.rows).sum::<u64>() <= UNINDEXED_ROWS_MAX;
+        used
+    }
+
+    async fn ask_node(
+        &self,
+        chunks: &[ScanChunk],
+        wanted: WantedRows,
+        is_source: bool,
+        statement: &StatementContext,
+    ) -> Result<RecordBatch, Error> {
         let waiting = is_source.then_some(&statement.attempt.reservation);
         let reservation = waiting.and_then(|own| own.take_for(self.table.table().id));
-        let fragments = if let (Some(own), [chunk]) = (&reservation, chunks.as_slice())
+        let fragments = if let (Some(own), [chunk]) = (&reservation, chunks)
             && !statement.suspects.now().contains(&own.node)
             && let Some(fragment) = chunk.read_at(own.node)
         {
             vec![fragment]
         } else {
-            self.table.route(&chunks, statement)?
+            self.table.route(chunks, statement)?
         };
-        let ([fragment], true) = (fragments.as_slice(), is_narrow) else {
-            return Err(needs_plan("no index of one node has the rows"));
+        let [fragment] = fragments.as_slice() else {
+            return Err(needs_plan("no node has all rows"));
         };
         let wanted = WantedRows { order: self.key_order.clone(), ..wanted };
         let rows = self.shape.fetch(statement, fragment, wanted, reservation).await?;
-        let rows = rows.ok_or_else(|| needs_plan("the rows are too many"))?;
-        let database = statement.snapshot.image.catalog.database_id();
-        let counts = IndexCounters { scans: 1, rows: rows.num_rows() as u64 };
-        statement.statistics.count_in_indexes(
-            database,
-            self.table.table().id,
-            &Vec::from_iter(used),
-            counts,
-        );
-        Ok(rows)
+        rows.ok_or_else(|| needs_plan("the rows are too many"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Buffer of a transaction's small appends, which become one part for each chunk.
 //!
 //! Rows are checked and have their chunks before they enter the buffer, so an error in them belongs to their own statement.
-//! They stay until the buffer is full, or until the transaction reads, sets a savepoint, writes in another way or commits.
+//! They stay until the buffer is full, or until the transaction needs a plan to read, sets a savepoint, writes in another way or commits.
 //! Rows with unique keys enter it once these are reserved, and an UPDATE by key can [replace](Writer::replace_buffered) them there.
 //! The buffer is always older than the rows that the writer collects or encodes.
 
@@ -13,6 +13,7 @@ use arrow::{
     datatypes::DataType,
 };
 use datafusion::common::ScalarValue;
+use hypertide_distributed::snapshot::BufferedRows;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::ids::{ChunkId, TableId};
 use hypertide_runtime::Error;
@@ -72,6 +73,12 @@ impl AppendBuffer {
 
     pub(super) fn has_rows_of(&self, table: TableId) -> bool {
         self.rows_of(table).next().is_some()
+    }
+
+    /// Returns the rows of ordinary tables.
+    pub(super) fn rows_for_lookups(&self) -> BufferedRows {
+        let appends = self.appends.iter().filter(|append| append.table.hypertable().is_none());
+        appends.map(|append| (Arc::clone(&append.table), append.rows.clone())).collect()
     }
 
     fn rows_of(&self, table: TableId) -> impl Iterator<Item = &RecordBatch> {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
+use hypertide_distributed::snapshot::BufferedRows;
 use hypertide_meta::Image;
 use hypertide_runtime::Error;
 use tokio::task::JoinHandle;
@@ -24,6 +25,13 @@ impl Writer {
     /// Returns true if only buffered rows with unique keys keep the transaction from being [readable](Self::is_readable_in).
     pub fn lacks_only_reserved_rows(&self, image: &Image) -> bool {
         self.buffer.has_only_reserved_rows() && self.has_stored_parts(image)
+    }
+
+    /// Returns the buffered rows that a lookup may need, if the buffer alone keeps the transaction from being
+    /// [readable](Self::is_readable_in).
+    pub fn rows_for_lookups(&self, image: &Image) -> Option<BufferedRows> {
+        let may_stay = self.is_buffering() && self.context.staged.is_none();
+        (may_stay && self.has_stored_parts(image)).then(|| self.buffer.rows_for_lookups())
     }
 
     /// Returns true if a statement of a block must wait for data nodes before it ends.

@@ -18,17 +18,33 @@ impl Session {
         if let Some(fixed) = self.routine_snapshot().and_then(OnceLock::get) {
             return Ok(fixed.clone());
         }
-        let deadline = self.commit_deadline();
-        let catalog = &self.engine.catalog;
-        let image = match self.settings.get("hypertide.read_consistency") {
-            Some("local") => catalog.image(),
-            Some("session") => catalog.applied(self.last_index, deadline).await?,
-            _ => catalog.barrier(deadline).await?,
-        };
+        let image = self.image_for_reading().await?;
         let snapshot = self.snapshot_with_own_rows(image).await?;
         Ok(match self.routine_snapshot() {
             Some(fixed) => fixed.get_or_init(|| snapshot).clone(),
             None => snapshot,
+        })
+    }
+
+    /// Like [`Self::snapshot`], for a row program in READ COMMITTED: it may leave rows in the buffer, and then has these.
+    pub(crate) async fn snapshot_for_lookups(&mut self) -> Result<Snapshot, Error> {
+        if self.routine_snapshot().is_some() {
+            return self.snapshot().await;
+        }
+        let image = self.image_for_reading().await?;
+        match self.block.writer().and_then(|writer| writer.rows_for_lookups(&image)) {
+            None => self.snapshot_with_own_rows(image).await,
+            buffered => Ok(Snapshot { buffered, ..self.snapshot_of(image) }),
+        }
+    }
+
+    async fn image_for_reading(&mut self) -> Result<Arc<Image>, Error> {
+        let deadline = self.commit_deadline();
+        let catalog = &self.engine.catalog;
+        Ok(match self.settings.get("hypertide.read_consistency") {
+            Some("local") => catalog.image(),
+            Some("session") => catalog.applied(self.last_index, deadline).await?,
+            _ => catalog.barrier(deadline).await?,
         })
     }
 
@@ -107,7 +123,7 @@ impl Session {
         let dropped_too = view
             .as_deref()
             .is_some_and(|view| read_only || (is_before_writes && is_overtaken(view)));
-        Snapshot { image, csn, own, view, dropped_too, is_before_writes }
+        Snapshot { image, csn, own, buffered: None, view, dropped_too, is_before_writes }
     }
 
     /// Returns true if all statements of the transaction read one snapshot (REPEATABLE READ).

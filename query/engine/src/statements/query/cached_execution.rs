@@ -138,6 +138,9 @@ impl CachedExecution<'_> {
         let applied = local.image.applied;
         let has_own_rows =
             session.block.writer().is_none_or(|writer| writer.is_readable_in(&local.image));
+        if !has_own_rows && self.query.program.is_some() {
+            return Box::pin(self.run_beside_buffer(session)).await;
+        }
         // Beside writers, many barriers find nothing new by chance, and each wrong guess runs the query twice.
         let was_calm = session.engine.outdated_barriers.load(Ordering::Relaxed) == 0;
         let early = match has_own_rows && was_calm {
@@ -158,6 +161,22 @@ impl CachedExecution<'_> {
         outdated.store(earlier | u8::from(!is_calm), Ordering::Relaxed);
         if let Some(confirmed) = early.filter(|_| is_calm) {
             return Ok(confirmed);
+        }
+        let frame = session.frame_of(snapshot)?;
+        let rows = self.start(&frame).await;
+        Ok((frame, rows))
+    }
+
+    /// Like [`Self::run`], but sends the buffered rows of the transaction only if the program cannot do without.
+    async fn run_beside_buffer(&self, session: &mut Session) -> Result<(Frame, CachedRows), Error> {
+        let mut snapshot = session.snapshot_for_lookups().await?;
+        if snapshot.buffered.is_some() {
+            let frame = session.frame_of(snapshot)?;
+            match self.start(&frame).await {
+                Ok(None) => {}
+                rows => return Ok((frame, rows)),
+            }
+            snapshot = session.snapshot_with_own_rows(Arc::clone(&frame.snapshot.image)).await?;
         }
         let frame = session.frame_of(snapshot)?;
         let rows = self.start(&frame).await;
@@ -185,7 +204,8 @@ impl CachedExecution<'_> {
         if let Some(started) = frame.start_program(self.query.program.as_ref(), self.values).await {
             return Ok(Some(StartedRows::Whole(frame.finish_program(started, self.values).await?)));
         }
-        let Some(scan) = &self.query.scan else { return Ok(None) };
+        let scan = self.query.scan.as_ref().filter(|_| frame.snapshot.buffered.is_none());
+        let Some(scan) = scan else { return Ok(None) };
         let rows = scan.execute(&lowering_environment(frame, self.values), &frame.ctx).await?;
         Ok(rows.map(StartedRows::Scanned))
     }

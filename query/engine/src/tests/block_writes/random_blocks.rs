@@ -6,7 +6,7 @@ use super::{must, start};
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(60) {
+    match below(75) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -65,7 +65,25 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
             "INSERT INTO parent VALUES ({id}, 'n{other}') ON CONFLICT (name) DO UPDATE SET amount = parent.amount + 1 RETURNING *"
         ),
         53..59 => random_join(below(6), [id, other, third]),
+        59..74 => random_query(below(8), [id, other, third]),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
+    }
+}
+
+fn random_query(kind: u64, [id, other, third]: [u64; 3]) -> String {
+    match kind {
+        0 => format!("SELECT * FROM parent WHERE id = {id}"),
+        1 => format!("SELECT * FROM seen WHERE id = {id} AND n <> {other} LIMIT 1"),
+        2 => format!("SELECT * FROM seen WHERE id >= {id} ORDER BY id"),
+        3 => format!("SELECT * FROM seen WHERE id > {id} ORDER BY id LIMIT 2"),
+        4 => {
+            format!("SELECT * FROM device WHERE id IN ({id}, {third}) OR tag = {other} ORDER BY id")
+        }
+        5 => format!("SELECT * FROM parent WHERE id < {id} AND amount > {other} ORDER BY id"),
+        6 => format!("SELECT * FROM log WHERE id <= {id} ORDER BY id"),
+        _ => format!(
+            "SELECT * FROM child c LEFT JOIN parent p ON p.id = c.parent WHERE c.id >= {id} ORDER BY c.id"
+        ),
     }
 }
 
@@ -96,7 +114,7 @@ fn random_blocks_give_the_answers_of_single_statements() {
         xxh3_64_with_seed(&draws.to_le_bytes(), 2) % end
     };
     must(&blocks, &mut in_block, "BEGIN");
-    for step in 1..=800 {
+    for step in 1..=1000 {
         let sql = random_statement(&mut below);
         let expected = singles.run(&mut alone, &sql);
         assert!(!expected.contains("XX000"), "{sql}: {expected}");
