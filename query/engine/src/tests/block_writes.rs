@@ -1,6 +1,7 @@
 //! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
 
 mod buffered_reads;
+mod busy_rows;
 mod found_rows;
 mod random_blocks;
 mod trailing_parts;

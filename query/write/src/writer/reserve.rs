@@ -20,7 +20,7 @@ use arrow::array::RecordBatch;
 pub use attempts::WriteAttempts;
 pub use found_rows::{FindingReplica, RowQuery};
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::version::ClusterVersion;
+use hypertide_proto::{ids::Rid, version::ClusterVersion};
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
 pub use lost_attempts::LostAttempts;
@@ -64,11 +64,17 @@ impl Writer {
         if self.has_scopes() {
             tombstones.iter_mut().for_each(|(_, one)| bound_by_predicate(table, one));
         }
-        if Box::pin(self.try_uncontended(table, &tombstones, rows, deadline)).await? {
+        let is_wanted = |(id, _): &mut (_, _)| tombstones.iter().any(|(chunk, _)| chunk.id == *id);
+        let mut rounds = TWO_ROUNDS;
+        if let Some((_, disk)) = self.statement.places.refusal.take_if(is_wanted) {
+            if Box::pin(self.await_turn(table, &tombstones, Some(disk))).await? {
+                return Err(Box::pin(self.lose_rows(table, &tombstones)).await);
+            }
+        } else if Box::pin(self.try_uncontended(table, &tombstones, rows, deadline)).await? {
             return Ok(());
+        } else if self.may_skip_first_round(table, &tombstones) {
+            rounds = ONE_ROUND;
         }
-        let mut rounds =
-            if self.may_skip_first_round(table, &tombstones) { ONE_ROUND } else { TWO_ROUNDS };
         loop {
             let mark = self.store_earlier_parts(deadline).await?;
             self.conflict = None;
@@ -90,15 +96,7 @@ impl Writer {
             };
             self.statement.places.polling = None;
             self.void_parts(mark);
-            let mut wanted = ChunkPlaces::new();
-            add_places(&mut wanted, &tombstones);
-            if self.has_scopes()
-                && has_keyless_rows(table)
-                && tombstones.iter().any(|(_, one)| is_of_existing(one))
-            {
-                Box::pin(self.follow_keyless_rows(&mut wanted)).await;
-            }
-            let has_changed = Box::pin(self.claim_in_order(table.id, wanted, holding_disk)).await?;
+            let has_changed = Box::pin(self.await_turn(table, &tombstones, holding_disk)).await?;
             if has_changed || holding_disk.is_none() {
                 #[cfg(feature = "bug_wait_skips_rerun")]
                 if hypertide_proto::planted::shown("bug_wait_skips_rerun") {
@@ -108,10 +106,27 @@ impl Writer {
                         .reserve_and_write(table, &tombstones, rows, rounds, deadline)
                         .await;
                 }
-                Box::pin(self.note_lost(table, &tombstones)).await;
-                return Err(self.run_again());
+                return Err(Box::pin(self.lose_rows(table, &tombstones)).await);
             }
         }
+    }
+
+    /// Claims the places of tombstones that a disk has `refused`. Returns true if a commit has changed them.
+    async fn await_turn(
+        &mut self,
+        table: &Table,
+        tombstones: &[(Chunk, Tombstone)],
+        refused: Option<Rid>,
+    ) -> Result<bool, Error> {
+        let mut wanted = ChunkPlaces::new();
+        add_places(&mut wanted, tombstones);
+        if self.has_scopes()
+            && has_keyless_rows(table)
+            && tombstones.iter().any(|(_, one)| is_of_existing(one))
+        {
+            self.follow_keyless_rows(&mut wanted).await;
+        }
+        self.claim_in_order(table.id, wanted, refused).await
     }
 
     /// Returns true if all data nodes understand the scopes of places, and probes.

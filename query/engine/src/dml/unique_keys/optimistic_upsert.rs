@@ -112,7 +112,9 @@ impl Keyed<'_> {
         find_all: BoxFuture<'_, Option<RecordBatch>>,
     ) -> Result<Option<(RecordBatch, ChunkId)>, Error> {
         let Self { frame, table, .. } = *self;
-        if writer.may_take_rows(table, WriteAssumption::FreeRow)
+        // After a wait, some replicas may not know yet that the holder has ended.
+        if writer.lost_attempts().is_none()
+            && writer.may_take_rows(table, WriteAssumption::FreeRow)
             && let Some(tombstone) = keyed.with_keys(&keyed.tombstone.keys_of(rows)?)?
             && writer.lacks_places(table, std::slice::from_ref(&tombstone))
         {

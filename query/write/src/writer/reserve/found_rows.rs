@@ -7,6 +7,8 @@
 //!
 //! Unless that replica has stored the coordinator's part, it undoes the number. So no number that counts has two contents.
 //! The part then [trails](Writer::let_trail) to the other replicas.
+//!
+//! A replica that refuses its part has stored nothing. The statement then queues for the rows at once, and its next attempt asks again.
 
 use std::{future::ready, slice, sync::Arc, time::Instant};
 
@@ -28,7 +30,7 @@ use crate::{
     deliver::{Shipment, request},
     refusal_backoff::WriteAssumption,
     writer::{
-        RowConflict, Share, Writer,
+        Share, Writer,
         replicate::{TRAILING_PARTS_MAX, wire_part},
         undo::BufferedMark,
     },
@@ -151,11 +153,16 @@ impl Writer {
                 return Ok(true);
             }
         } else {
-            if let Some(CarriedReply { prepared: None, found: Some(_) }) = reply {
-                self.conflict = Some(RowConflict::Held(rid));
-            }
-            self.asked_share(chunk.id).needs_release = reply.is_none_or(|own| own.found.is_some());
+            let is_refused = matches!(reply, Some(CarriedReply { prepared: None, found: Some(_) }));
+            self.asked_share(chunk.id).needs_release =
+                reply.is_none_or(|own| own.prepared.is_some());
             self.undo_with_buffer(&start);
+            if is_refused {
+                // REPEATABLE READ must not wait for a holder if an earlier one has changed the row.
+                self.statement.places.refusal = (!self.repeats_reads).then_some((chunk.id, rid));
+                self.context.backoff.note_refusal(table.id, WriteAssumption::NoCompetitor);
+                return Ok(false);
+            }
         }
         self.note_missed_row(table, assumption);
         Ok(false)

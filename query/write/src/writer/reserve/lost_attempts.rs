@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::ids::{Csn, TableId};
+use hypertide_runtime::Error;
 use hypertide_storage::Tombstone;
 
 use super::row_wait::{ChunkPlaces, add_places};
@@ -68,8 +69,12 @@ impl Writer {
         count > 0 && !are_same
     }
 
-    /// Notes the tombstones that a commit has refused, and asks whether it has removed one of their keys.
-    pub(super) async fn note_lost(&mut self, table: &Table, tombstones: &[(Chunk, Tombstone)]) {
+    /// Notes the tombstones that a commit has refused, and asks whether it has removed one of their keys. Returns the error of the attempt.
+    pub(super) async fn lose_rows(
+        &mut self,
+        table: &Table,
+        tombstones: &[(Chunk, Tombstone)],
+    ) -> Error {
         add_places(&mut self.statement.places.lost, tombstones);
         if self.has_scopes() && !has_keyless_rows(table) && !self.statement.places.has_lost_keys {
             let mut removed = ChunkPlaces::new();
@@ -77,6 +82,7 @@ impl Writer {
             self.drop_undisturbed(&mut removed).await;
             self.statement.places.has_lost_keys = !removed.is_empty();
         }
+        self.run_again()
     }
 
     /// Returns the places that the current attempt has asked for in a table, if all are those of keys.

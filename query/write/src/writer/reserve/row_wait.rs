@@ -45,6 +45,8 @@ pub(crate) struct StatementPlaces {
     claims: Option<PlaceClaims>,
     /// Replicas that have granted a claim.
     granted: BTreeSet<(ChunkId, Rid)>,
+    /// The replica that has refused to reserve the rows of the last lookup.
+    pub(super) refusal: Option<(ChunkId, Rid)>,
     /// Places that the current attempt has reserved.
     pub(super) won: ChunkPlaces,
     /// True if the current attempt has read rows that have changed since.

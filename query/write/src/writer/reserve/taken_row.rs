@@ -18,7 +18,6 @@ impl Writer {
     pub fn may_take_rows(&self, table: &Table, assumption: WriteAssumption) -> bool {
         self.may_reserve_beside_read(table)
             && self.waits
-            && self.lost_attempts().is_none()
             && !self.row_moves.watches(table)
             && self.context.backoff.admit_write(table.id, assumption)
     }
