@@ -12,6 +12,7 @@ from urllib.request import urlopen
 
 import loads
 import servers
+import tpcb
 from pgbench import PgbenchScript
 from servers import RunningServer
 from write_loads import LoadSize
@@ -123,6 +124,8 @@ LOADS = [
             "UPDATE tasks SET state = 'done' WHERE id = "
             "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
 ]
+TPCB_NAME = "pgbench's own script, 16 clients over all access nodes"
+TPCB_GOAL = 0.15
 # The goals of other spellings of loads on hypertables, by their names in `loads.py`.
 SPELLINGS = {"upsert-select": 0.5, "panel-computed": 1, "panel-computed-mixed": 0.7, "last-computed": 0.1}
 
@@ -166,7 +169,8 @@ def main() -> None:
     options = parser.parse_args()
     chosen = [load for load in LOADS if options.only in load.name]
     spellings = {name: goal for name, goal in SPELLINGS.items() if options.only in name}
-    if not chosen and not spellings:
+    runs_tpcb = options.only in TPCB_NAME
+    if not chosen and not spellings and not runs_tpcb:
         parser.error(f"no load has {options.only!r} in its name")
     servers.clean_up_on_sigterm()
     binary = os.environ["HYPERTIDE_BIN"]
@@ -177,6 +181,8 @@ def main() -> None:
         with ExitStack() as cleanup:
             postgres = measure_rates(servers.start_postgres(cleanup), chosen, options)
         results = [(load.name, own, other, load.goal) for load, own, other in zip(chosen, hypertide, postgres, strict=True)]
+    if runs_tpcb:
+        results.append((TPCB_NAME, *tpcb.measure_both(binary, tpcb.TpcbRun(options.seconds)), TPCB_GOAL))
     size = LoadSize(options.seconds, options.rows)
     results += [(name, loads.measure(name, binary, size)[0], loads.measure(name, None, size)[0], goal) for name, goal in spellings.items()]
     print("\n| Each second | Hypertide | PostgreSQL | Ratio | Goal |\n|---|--:|--:|--:|--:|")

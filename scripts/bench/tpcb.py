@@ -6,6 +6,7 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from typing import NamedTuple
 
 import servers
 from pgbench import parse_report
@@ -14,7 +15,14 @@ from servers import RunningServer, find_program, output, url_of
 BALANCES = [("accounts", "aid", "abalance"), ("tellers", "tid", "tbalance"), ("branches", "bid", "bbalance")]
 
 
-def measure_rate(server: RunningServer, options: argparse.Namespace) -> float:
+class TpcbRun(NamedTuple):
+    seconds: int = 30
+    scale: int = 10
+    clients: int = 16
+    protocol: str = "simple"
+
+
+def measure_rate(server: RunningServer, options: TpcbRun) -> float:
     """Fills the tables, runs one pgbench for each access node, and returns their transactions per second."""
     pgbench = find_program("pgbench")
     addresses = list(servers.read_endpoints(server.directory, "pg").values()) if server.is_hypertide else [server.address]
@@ -48,18 +56,24 @@ def check_balances(server: RunningServer, transactions: int) -> None:
         server.expect(f"SELECT {key}, {balance} FROM pgbench_{table} WHERE {balance} <> 0 ORDER BY 1", *due)
 
 
+def measure_both(binary: str, options: TpcbRun) -> tuple[float, float]:
+    """Returns the rates of Hypertide and of PostgreSQL, each on new servers."""
+    with ExitStack() as cleanup:
+        hypertide = measure_rate(servers.start_hypertide(binary, cleanup), options)
+    with ExitStack() as cleanup:
+        return hypertide, measure_rate(servers.start_postgres(cleanup), options)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--scale", type=int, default=10, help="branches, each with 100,000 accounts")
-    parser.add_argument("--clients", type=int, default=16, help="clients in all")
-    parser.add_argument("--seconds", type=int, default=30, help="length of the run on each server")
-    parser.add_argument("--protocol", choices=["simple", "extended", "prepared"], default="simple")
-    options = parser.parse_args()
+    parser.set_defaults(**TpcbRun()._asdict())
+    parser.add_argument("--scale", type=int, help="branches, each with 100,000 accounts")
+    parser.add_argument("--clients", type=int, help="clients in all")
+    parser.add_argument("--seconds", type=int, help="length of the run on each server")
+    parser.add_argument("--protocol", choices=["simple", "extended", "prepared"])
+    options = TpcbRun(**vars(parser.parse_args()))
     servers.clean_up_on_sigterm()
-    with ExitStack() as cleanup:
-        hypertide = measure_rate(servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup), options)
-    with ExitStack() as cleanup:
-        postgres = measure_rate(servers.start_postgres(cleanup), options)
+    hypertide, postgres = measure_both(os.environ["HYPERTIDE_BIN"], options)
     print(f"Hypertide has {hypertide / postgres:.1%} of PostgreSQL's rate")
 
 
