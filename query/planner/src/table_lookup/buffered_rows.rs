@@ -71,7 +71,7 @@ impl TableLookup {
         *self.key_columns.get(key).expect("it is a key's position")
     }
 
-    /// Returns the rows that pass the tests of columns.
+    /// Returns the rows that pass the tests of columns. They have the form in which a data node tests them, so this is as exact.
     fn may_pass(&self, tests: &[(usize, Test)], rows: &RecordBatch) -> BooleanBuffer {
         let tests = tests.iter().filter_map(|(key, test)| Some((self.column_of(*key)?, test)));
         tests.fold(BooleanBuffer::new_set(rows.num_rows()), |passed, (column, test)| {
