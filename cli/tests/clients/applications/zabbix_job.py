@@ -107,7 +107,8 @@ def monitor() -> None:
     wait_until(lambda: [problem["name"] for problem in call("problem.get")] == ["hot"])
     send([(0, NOW - 1, 0)])
     wait_until(lambda: not call("problem.get"))
-    expect({float(trend["value_avg"]) for trend in call("trend.get", itemids=items[7])}, {7})
+    # Zabbix keeps a running mean, whose last digit depends on the number of values in an hour.
+    expect({round(float(trend["value_avg"]), 9) for trend in call("trend.get", itemids=items[7])}, {7})
     run(*SERVER, "--runtime-control", "housekeeper_execute")
     wait_until(lambda: has_logged("housekeeper [deleted"))
     expect(sql("SELECT count(*) FROM history"), [(20_002,)])
