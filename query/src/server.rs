@@ -9,6 +9,8 @@ mod flight;
 mod login;
 mod pg;
 mod promql;
+#[cfg(test)]
+mod tests;
 
 pub use collectors::CollectorEndpoints;
 pub use console::Console;

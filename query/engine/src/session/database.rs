@@ -13,7 +13,7 @@ use std::{
 
 use hypertide_meta::{
     Image,
-    catalog::{CatalogScope, DEFAULT_DATABASE, Database, DatabaseId, Reject},
+    catalog::{CatalogScope, Database, DatabaseId, Reject},
 };
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
@@ -24,8 +24,8 @@ pub(crate) use self::{
 };
 use crate::{Engine, Session};
 
-/// Time for which a login waits for the newest catalog.
-const LOGIN_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which [`Engine::catch_up`] waits. It is below libpq's least `connect_timeout`.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Returns the scope of the engine's catalog.
@@ -46,13 +46,11 @@ impl Engine {
         Arc::new(Self { catalog, scoped: Some(scoped), staged: None, ..rest })
     }
 
-    /// Updates the local catalog before a login, since another access node may just have created the database.
-    pub async fn learn_database(&self, name: &str) {
-        if name != DEFAULT_DATABASE
-            && let Err(error) = self.catalog.barrier(Instant::now() + LOGIN_BARRIER_TIMEOUT).await
-        {
+    /// Updates the local catalog for a login or a setting, since another access node may just have changed a role or a database.
+    pub async fn catch_up(&self) {
+        if let Err(error) = self.catalog.barrier(Instant::now() + CATCH_UP_TIMEOUT).await {
             // Sessions can read without a majority, if their consistency allows it.
-            tracing::debug!(%error, "a login uses the local catalog");
+            tracing::debug!(%error, "the local catalog may be outdated");
         }
     }
 }

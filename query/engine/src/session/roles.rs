@@ -154,7 +154,7 @@ fn is_role_setting(name: &str) -> bool {
 }
 
 /// Refuses a value of a setting if it names a role that the session may not become. Other settings pass.
-pub(super) fn check_becoming(session: &Session, name: &str, value: &str) -> Result<(), Error> {
+pub(crate) fn check_becoming(session: &Session, name: &str, value: &str) -> Result<(), Error> {
     session.check_may_set(name)?;
     if !is_role_setting(name) {
         return Ok(());

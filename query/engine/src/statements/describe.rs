@@ -111,8 +111,8 @@ async fn describe_tree(
     sql: &str,
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
-    // The local copy of the catalog is usually recent enough for planning. If a name is missing there, it may be new,
-    // and planning is repeated with a current snapshot.
+    // The local copy of the catalog is usually recent enough for planning. If it refuses a name or a literal, a definition
+    // may be new, and planning is repeated with a current snapshot.
     let near = session.near_snapshot();
     let frame = session.frame_of(near)?;
     if let Some(description) = describe_cached(session, &frame, sql, ast, hints) {
@@ -126,7 +126,7 @@ async fn describe_tree(
             }
             Ok((parameters, columns))
         }
-        Err(error) if error.state.0.starts_with("42") => {
+        Err(error) if ["22", "3F", "42"].iter().any(|class| error.state.0.starts_with(class)) => {
             let frame = session.frame().await?;
             plan(&frame, ast, hints).await.map_err(|error| error.at(sql))
         }

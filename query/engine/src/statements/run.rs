@@ -27,8 +27,10 @@ use crate::{
     },
     dml::{change, copy},
     session::{
-        change_setting::set_one, exported_snapshots, notifications::ChannelChange,
-        roles::follow_authorization,
+        change_setting::set_one,
+        exported_snapshots,
+        notifications::ChannelChange,
+        roles::{check_becoming, follow_authorization},
     },
 };
 
@@ -229,6 +231,10 @@ async fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
             Box::pin(ddl::restore_step::run(session, sql)).await?;
         }
         Set::Value(name, value, scope) => {
+            // Another access node may just have changed the roles.
+            if value.as_ref().is_some_and(|value| check_becoming(session, name, value).is_err()) {
+                Box::pin(session.engine.catch_up()).await;
+            }
             set_one(session, (name.as_str(), value.as_deref()), *scope)?;
             if *scope == SettingScope::Local {
                 warn_outside_block(session, "SET LOCAL");

@@ -67,9 +67,9 @@ impl BrowserLogins {
         database: String,
         caller: &Caller,
     ) -> Result<String, Error> {
+        self.rules.engine.catch_up().await;
         let password = self.stored_password(role);
         self.rules.check_plain_password(role, given, caller).await?;
-        self.rules.engine.learn_database(&database).await;
         let login = BrowserLogin {
             role: self.rules.account(role)?,
             database,
@@ -89,7 +89,7 @@ impl BrowserLogins {
         caller: &Caller,
     ) -> Result<String, Error> {
         let old = self.find(token, caller)?;
-        self.rules.engine.learn_database(&database).await;
+        self.rules.engine.catch_up().await;
         let login = BrowserLogin {
             role: old.role.clone(),
             database,

@@ -27,6 +27,7 @@ use chrono::Utc;
 use futures::{FutureExt, future::BoxFuture};
 use http_body::{Frame, SizeHint};
 use hypertide_engine::Engine;
+use hypertide_meta::catalog::Role;
 use hypertide_proto::{
     ids::CertificateId,
     tls::{Caller, Holder, Identity},
@@ -191,36 +192,57 @@ impl CallLogins {
         headers: &HeaderMap,
         caller: &Caller,
     ) -> Result<(Seat, Option<String>), Error> {
+        let credentials = Credentials::of(headers)?;
+        // Every call has a login, so one without a password asks the majority only before a refusal.
+        let local = match credentials {
+            Credentials::Password { .. } => None,
+            _ => self.find_account(&credentials, caller).await.ok(),
+        };
+        let (account, renewed) = match local {
+            Some(found) => found,
+            None => {
+                self.logins.engine.catch_up().await;
+                self.find_account(&credentials, caller).await?
+            }
+        };
+        let seat =
+            self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())?;
+        seat.backend.set_encryption(caller);
+        Ok((seat, renewed))
+    }
+
+    /// Checks credentials by the local catalog. Also returns the successor of a token.
+    async fn find_account(
+        &self,
+        credentials: &Credentials,
+        caller: &Caller,
+    ) -> Result<(Role, Option<String>), Error> {
         let image = self.logins.engine.catalog.image();
         check_unrevoked(&image.catalog, caller.certificate())?;
         let mut renewed = None;
-        let role = match Credentials::of(headers)? {
+        let role = match credentials {
             Credentials::Password { role, password } if !role.is_empty() => {
-                self.logins.check_plain_password(&role, password, caller).await?;
-                role
+                self.logins.check_plain_password(role, password.clone(), caller).await?;
+                role.clone()
             }
             Credentials::Token(token) => {
                 let key = caller.certificate().map(|certificate| certificate.key);
                 let now = Utc::now().timestamp();
-                match self.signer.check(&token, key, &image.catalog, now) {
+                match self.signer.check(token, key, &image.catalog, now) {
                     Ok(role) => {
                         renewed = Some(self.signer.issue(&role, key, now));
                         role.name
                     }
                     // A token proves nothing on an open cluster, and clients may send any.
                     Err(_) if self.open => {
-                        named_role(&token).unwrap_or_else(|| SUPERUSER.to_owned())
+                        named_role(token).unwrap_or_else(|| SUPERUSER.to_owned())
                     }
                     Err(error) => return Err(error),
                 }
             }
             Credentials::None | Credentials::Password { .. } => self.role_of_connection(caller)?,
         };
-        let account = self.logins.account(&role)?;
-        let seat =
-            self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())?;
-        seat.backend.set_encryption(caller);
-        Ok((seat, renewed))
+        Ok((self.logins.account(&role)?, renewed))
     }
 
     /// Returns the role of a call without credentials: that of the client's certificate, or on an open cluster the first

@@ -389,7 +389,9 @@ impl FlightSqlService for FlightService {
         &self,
         request: Request<Action>,
     ) -> Result<Response<<Self as Rpc>::DoActionStream>, Status> {
-        let answer = session_actions::perform(&self.sessions.get(), &request).map_err(status)?;
+        let sessions = self.sessions.get();
+        sessions.engine().catch_up().await;
+        let answer = session_actions::perform(&sessions, &request).map_err(status)?;
         Ok(answer.map(|body| stream::iter([Ok(arrow_flight::Result { body })]).boxed()))
     }
 

@@ -157,7 +157,7 @@ impl Sessions {
         if let Some(name) = SessionOptions::database_of_call(headers)?
             && self.engine.catalog.image().catalog.database_named(&name).is_none()
         {
-            self.engine.learn_database(&name).await;
+            self.engine.catch_up().await;
         }
         Ok(())
     }

@@ -100,9 +100,9 @@ async fn start(
         stranger.writer.put(&message)?;
     }
     let user = startup.user()?;
+    engine.catch_up().await;
     let role = stranger.log_in(user, &endpoint.logins).await?;
     startup.check()?;
-    engine.learn_database(startup.database(user)).await;
     let protocol = Protocol::Postgres { short_key: startup.minor() < MINOR_MAX };
     let seat = engine.backends.enter(&role, protocol, stranger.caller.address())?;
     let mut session = Session::connect(engine, user, startup.database(user))?;
