@@ -30,7 +30,10 @@ use crate::{
             ReadBarrierRequest,
         },
         query::{ExecuteReply, ExecuteRequest},
-        storage::{DecideReply, DecideRequest, PrepareReply, PrepareRequest},
+        storage::{
+            ClaimFreeReply, ClaimFreeRequest, ClaimReply, ClaimRequest, DecideReply, DecideRequest,
+            PrepareReply, PrepareRequest, ReleaseClaimsReply, ReleaseClaimsRequest,
+        },
     },
 };
 
@@ -52,6 +55,15 @@ pub const PREPARE: StreamedMethod<PrepareRequest, PrepareReply> =
 /// The outcomes of transactions for a data node.
 pub const DECIDE: StreamedMethod<DecideRequest, DecideReply> =
     StreamedMethod::new("/hypertide.storage.Storage/Decide", ExpectedPeer::Data);
+/// A wait for places, or a probe of them.
+pub const CLAIM: StreamedMethod<ClaimRequest, ClaimReply> =
+    StreamedMethod::new("/hypertide.storage.Storage/Claim", ExpectedPeer::Data);
+/// The claim of the first free rows, for SKIP LOCKED.
+pub const CLAIM_FREE: StreamedMethod<ClaimFreeRequest, ClaimFreeReply> =
+    StreamedMethod::new("/hypertide.storage.Storage/ClaimFree", ExpectedPeer::Data);
+/// The end of a statement's claims.
+pub const RELEASE_CLAIMS: StreamedMethod<ReleaseClaimsRequest, ReleaseClaimsReply> =
+    StreamedMethod::new("/hypertide.storage.Storage/ReleaseClaims", ExpectedPeer::Data);
 /// A lookup of rows at a data node.
 pub const LOOK_UP: StreamedMethod<ExecuteRequest, ExecuteReply> =
     StreamedMethod::new("/hypertide.query.Fragments/LookUp", ExpectedPeer::Data);

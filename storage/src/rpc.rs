@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use hypertide_proto::{
-    call_stream::{DECIDE, PREPARE, StreamedService},
+    call_stream::{CLAIM, CLAIM_FREE, DECIDE, PREPARE, RELEASE_CLAIMS, StreamedService},
     client::MESSAGE_BYTES_MAX,
     decision::Decision,
     error::{Code, RpcError},
@@ -49,7 +49,10 @@ pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let server = StreamedService::new(server)
         .with_method(PREPARE, &service, |service, request| service.prepare(request))
-        .with_method(DECIDE, &service, |service, request| service.decide(request));
+        .with_method(DECIDE, &service, |service, request| service.decide(request))
+        .with_method(CLAIM, &service, |service, request| service.claim(request))
+        .with_method(CLAIM_FREE, &service, |service, request| service.claim_free(request))
+        .with_method(RELEASE_CLAIMS, &service, |service, request| service.release_claims(request));
     Routes::new(server)
 }
 

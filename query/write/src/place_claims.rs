@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use hypertide_proto::{
+    call_stream::{CLAIM, CLAIM_FREE, RELEASE_CLAIMS},
     error::{Code, RpcError},
     ids::{ChunkId, Rid, TxnId},
     wire::storage::{ClaimFreeRequest, ClaimRequest, ReleaseClaimsRequest},
@@ -74,8 +75,8 @@ impl PlaceClaims {
             wait_ms: wait.as_millis().try_into().expect("a call waits for a moment only"),
             is_probe: false,
         };
-        let mut client = self.context.channels.linked_storage(&address)?;
-        Ok(call_within(wait + CALL_TIMEOUT, client.claim(request)).await?.into_inner().into())
+        let call = CLAIM.call(&self.context.channels, &address, request);
+        Ok(call_within(wait + CALL_TIMEOUT, call).await?.into())
     }
 
     /// Claims the first `count` rows that no other transaction holds, and returns their positions. With `skips_changed`, a row
@@ -98,8 +99,8 @@ impl PlaceClaims {
             count: count.min(rows.len()).try_into().expect("the rows fit into a message"),
             skips_changed,
         };
-        let mut client = self.context.channels.linked_storage(&address)?;
-        let reply = call_within(CALL_TIMEOUT, client.claim_free(request)).await?.into_inner();
+        let call = CLAIM_FREE.call(&self.context.channels, &address, request);
+        let reply = call_within(CALL_TIMEOUT, call).await?;
         self.has_skipped_range |= reply.has_skipped_range;
         Ok(reply.rows)
     }
@@ -170,8 +171,7 @@ pub(super) async fn probe_places(
         wait_ms: 0,
         is_probe: true,
     };
-    let mut client = context.channels.linked_storage(&address)?;
-    Ok(call_within(CALL_TIMEOUT, client.claim(request)).await?.into_inner().into())
+    Ok(call_within(CALL_TIMEOUT, CLAIM.call(&context.channels, &address, request)).await?.into())
 }
 
 async fn keep_renewing(context: Arc<WriteContext>, rid: Rid, owner: ClaimOwner) {
@@ -192,8 +192,7 @@ async fn send_renewal(context: &WriteContext, rid: Rid, owner: ClaimOwner) -> Re
         owner: Some(owner.into()),
         ..Default::default()
     };
-    let mut client = context.channels.linked_storage(&address)?;
-    call_within(CALL_TIMEOUT, client.claim_free(request)).await.map(drop)
+    call_within(CALL_TIMEOUT, CLAIM_FREE.call(&context.channels, &address, request)).await.map(drop)
 }
 
 async fn release_at(context: &WriteContext, rid: Rid, owner: ClaimOwner) {
@@ -207,8 +206,9 @@ async fn release_at(context: &WriteContext, rid: Rid, owner: ClaimOwner) {
 async fn send_release(context: &WriteContext, rid: Rid, owner: ClaimOwner) -> Result<(), RpcError> {
     let (cluster, address) = find_disk(context, rid)?;
     let request = ReleaseClaimsRequest { cluster, owner: Some(owner.into()) };
-    let mut client = context.channels.linked_storage(&address)?;
-    call_within(CALL_TIMEOUT, client.release_claims(request)).await.map(drop)
+    call_within(CALL_TIMEOUT, RELEASE_CLAIMS.call(&context.channels, &address, request))
+        .await
+        .map(drop)
 }
 
 /// Returns the id of the cluster and the address of a disk's data node.
