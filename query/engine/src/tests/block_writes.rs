@@ -1,5 +1,6 @@
 //! Writes by key within a transaction block: buffered rows, known parent keys, and syncs that wait for the commit.
 
+mod buffered_appends;
 mod buffered_reads;
 mod busy_rows;
 mod found_rows;
@@ -9,7 +10,7 @@ mod trailing_parts;
 use super::cluster::Cluster;
 use crate::Session;
 
-const SCHEMA: [&str; 12] = [
+const SCHEMA: [&str; 16] = [
     "CREATE TABLE device (id int PRIMARY KEY, tag int UNIQUE, n int, stamp int)",
     "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.stamp := OLD.n; RETURN NEW; END $$",
     "CREATE TRIGGER stamp BEFORE UPDATE OF n ON device FOR EACH ROW EXECUTE FUNCTION stamp()",
@@ -21,6 +22,10 @@ const SCHEMA: [&str; 12] = [
     "CREATE TABLE parent (id int PRIMARY KEY, name text NOT NULL, upper text, amount numeric, UNIQUE (name))",
     "CREATE TABLE child (id bigint PRIMARY KEY, parent int REFERENCES parent, sibling int REFERENCES child ON DELETE CASCADE)",
     "CREATE TABLE log (id int)",
+    "CREATE TABLE reading (id int NOT NULL, parent int REFERENCES parent ON DELETE SET NULL)",
+    "SELECT create_hypertable('reading', 'id', chunk_time_interval => 5)",
+    "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log VALUES (OLD.id); RETURN NULL; END $$",
+    "CREATE TRIGGER audit AFTER UPDATE OF sibling ON child FOR EACH ROW EXECUTE FUNCTION audit()",
     "CREATE FUNCTION capitalize() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
      UPDATE parent SET upper = upper(name) WHERE id = NEW.id; RETURN NULL; END $$",
     "CREATE TRIGGER capitalize AFTER INSERT OR UPDATE OF name ON parent FOR EACH ROW EXECUTE FUNCTION capitalize()",

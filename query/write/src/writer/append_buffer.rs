@@ -1,11 +1,14 @@
 //! Buffer of a transaction's small appends, which become one part for each chunk.
 //!
 //! Rows are checked and have their chunks before they enter the buffer, so an error in them belongs to their own statement.
-//! They stay until the buffer is full, or until the transaction needs a plan to read, sets a savepoint, writes in another way or commits.
+//! They stay until the buffer is full, or until the transaction needs a plan to read, sets a savepoint, writes other than by key or commits.
 //! Rows with unique keys enter it once these are reserved, and an UPDATE by key can [replace](Writer::replace_buffered) them there.
 //! The buffer is always older than the rows that the writer collects or encodes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use arrow::{
     array::{BooleanArray, RecordBatch},
@@ -66,9 +69,9 @@ pub struct BufferedRow {
 }
 
 impl AppendBuffer {
-    /// Returns true if all rows have unique keys.
-    pub(super) fn has_only_reserved_rows(&self) -> bool {
-        self.appends.iter().all(|append| !append.table.columns.keys.is_empty())
+    /// Returns the chunks that the rows go to.
+    pub(super) fn chunks(&self) -> BTreeSet<ChunkId> {
+        self.appends.iter().flat_map(|append| &append.positions).map(|(chunk, _)| *chunk).collect()
     }
 
     pub(super) fn has_rows_of(&self, table: TableId) -> bool {
@@ -175,10 +178,21 @@ impl Writer {
         Ok(true)
     }
 
-    /// Returns true if [`Writer::find_buffered`] searches all buffered rows of a table, since they have its present columns.
+    /// Returns true if the rows may stay in the buffer while a statement changes others.
+    pub(super) fn may_keep_buffer(&self) -> bool {
+        let is_reserved = |append: &Arc<BufferedAppend>| !append.table.columns.keys.is_empty();
+        // Rows without keys can leave a closed chunk only between two runs of the statement.
+        let may_leave =
+            || !self.repeats_reads && self.context.staged.is_none() && self.has_scopes();
+        self.buffer.appends.iter().all(is_reserved) || may_leave()
+    }
+
+    /// Returns true if [`Writer::find_buffered`] searches all buffered rows of a table, since they have keys and its present columns.
     pub fn can_search_buffer(&self, table: &Table) -> bool {
         let mut tables = self.buffer.appends.iter().map(|append| &append.table);
-        tables.all(|own| own.id != table.id || own.version == table.version)
+        tables.all(|own| {
+            own.id != table.id || (own.version == table.version && !own.columns.keys.is_empty())
+        })
     }
 
     /// Finds the buffered row in which the columns at some positions have these values.

@@ -134,6 +134,7 @@ impl Writer {
 
     /// Moves the rows of a closed chunk to its successor.
     pub(super) async fn leave(&mut self, closed: ChunkId, deadline: Instant) -> Result<(), Error> {
+        self.encode_buffered().await?;
         let share = self.shares.get_mut(&closed).ok_or(Reject::ChunkClosed(closed))?;
         let point = share.chunk.slices.iter().map(|slice| slice.start()).collect();
         let chunk = self.context.ensure_chunks(share.table.id, vec![point], deadline).await?.pop();

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use hypertide_distributed::snapshot::BufferedRows;
-use hypertide_meta::Image;
+use hypertide_meta::{Image, catalog::ChunkState};
 use hypertide_runtime::Error;
 use tokio::task::JoinHandle;
 
@@ -22,9 +22,14 @@ impl Writer {
         self.buffer.is_empty() && self.has_stored_parts(image)
     }
 
-    /// Returns true if only buffered rows with unique keys keep the transaction from being [readable](Self::is_readable_in).
-    pub fn lacks_only_reserved_rows(&self, image: &Image) -> bool {
-        self.buffer.has_only_reserved_rows() && self.has_stored_parts(image)
+    /// Returns true if only the buffer keeps the transaction from being [readable](Self::is_readable_in), and a change may leave it.
+    pub fn may_change_beside_buffer(&self, image: &Image) -> bool {
+        let can_stay = |share: &Share| {
+            let chunk = image.catalog.chunk(share.chunk.id);
+            share.keyed.is_some() || chunk.is_some_and(|chunk| chunk.state == ChunkState::Open)
+        };
+        (self.buffer.is_empty() || (self.may_keep_buffer() && self.shares.values().all(can_stay)))
+            && self.has_stored_parts(image)
     }
 
     /// Returns the buffered rows that a lookup may need, if the buffer alone keeps the transaction from being

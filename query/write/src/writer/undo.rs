@@ -46,7 +46,7 @@ impl WriteMark {
     }
 }
 
-/// A mark, and the rows before it that are in no part yet. Their reservations precede it, so an undo keeps their shares.
+/// A mark, and the rows before it that are in no part yet.
 #[derive(Debug)]
 pub(super) struct BufferedMark {
     pub(super) mark: WriteMark,
@@ -76,24 +76,23 @@ impl Writer {
         Ok(self.step)
     }
 
-    /// Like [`Writer::mark`], but rows whose keys are reserved stay in the buffer.
+    /// Like [`Writer::mark`], but leaves the rows in the buffer if they [may stay](Self::may_keep_buffer).
     pub(super) async fn mark_with_buffer(&mut self) -> Result<BufferedMark, Error> {
-        if !self.is_buffering() || !self.buffer.has_only_reserved_rows() {
+        if !self.is_buffering() || !self.may_keep_buffer() {
             return self.mark().await.map(BufferedMark::at);
         }
         self.step = self.step.next();
         Ok(BufferedMark { mark: self.step, buffer: self.buffer.clone() })
     }
 
-    /// Like [`Writer::undo`]. Parts that were made of the buffered rows since are void, so these rows return to the buffer.
-    pub(super) fn undo_with_buffer(&mut self, to: &BufferedMark) {
-        self.undo(to.mark);
-        self.buffer = to.buffer.clone();
-        self.charge_parts();
-    }
-
     /// Discards the writes since a mark, which stays valid. Their reservations end in the background.
     pub fn undo(&mut self, mark: WriteMark) {
+        self.undo_with_buffer(&BufferedMark::at(mark));
+    }
+
+    /// Like [`Writer::undo`]. Parts that were made of the buffered rows since are void, so these rows return to the buffer.
+    pub(super) fn undo_with_buffer(&mut self, to: &BufferedMark) {
+        let mark = to.mark;
         let returning = self.parked.extract_if(.., |_, parked| parked.since >= mark);
         self.shares.extend(returning.map(|(chunk, parked)| (chunk, parked.share)));
         let has_voided = self.void_parts(mark);
@@ -103,7 +102,12 @@ impl Writer {
                 share.table = table;
             }
         }
-        self.park_shares(|share| share.readable_count() == 0);
+        self.buffer = to.buffer.clone();
+        self.charge_parts();
+        let buffered = self.buffer.chunks();
+        self.park_shares(|share| {
+            share.readable_count() == 0 && !buffered.contains(&share.chunk.id)
+        });
         self.found.clear();
         self.edges.clear();
         if has_voided && !self.has_undo_parts() {

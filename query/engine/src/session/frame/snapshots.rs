@@ -57,12 +57,12 @@ impl Session {
         self.snapshot_with_own_rows(image).await
     }
 
-    /// Like [`Self::fresh_snapshot`], but may leave buffered rows with keys unsent. The statement must read nothing at this
+    /// Like [`Self::fresh_snapshot`], but may leave buffered rows unsent. The statement must read nothing at this
     /// snapshot before it has sent them.
     pub(crate) async fn snapshot_for_keys(&mut self) -> Result<Snapshot, Error> {
         self.current.is_query = false;
         let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
-        match self.block.writer().is_none_or(|writer| writer.lacks_only_reserved_rows(&image)) {
+        match self.block.writer().is_none_or(|writer| writer.may_change_beside_buffer(&image)) {
             true => Ok(self.snapshot_of(image)),
             false => self.snapshot_with_own_rows(image).await,
         }

@@ -14,11 +14,11 @@ fn start() -> Cluster {
     cluster
 }
 
-/// Runs a statement that waits for the holder, and ends that one's block.
-fn run_behind(
+/// Runs a statement that waits for the holder, and meanwhile the work that ends the holder's block.
+pub(super) fn run_behind(
     cluster: &Cluster,
     (session, sql): (&mut Session, &str),
-    (holder, end): (&mut Session, &str),
+    end_holder: impl FnOnce() -> String,
 ) -> String {
     let mut watcher = cluster.session();
     std::thread::scope(|scope| {
@@ -28,7 +28,7 @@ fn run_behind(
         {
             assert!(!waiting.is_finished(), "{sql} has not waited");
         }
-        must(cluster, holder, end);
+        end_holder();
         waiting.join().unwrap()
     })
 }
@@ -51,7 +51,8 @@ fn after_a_wait_the_lookup_takes_the_row_and_so_do_those_of_other_rows() {
             must(&cluster, &mut holder, sql);
         }
         ["BEGIN", &before].iter().for_each(|sql| _ = must(&cluster, &mut session, sql));
-        let output = run_behind(&cluster, (&mut session, &busy), (&mut holder, "COMMIT"));
+        let output =
+            run_behind(&cluster, (&mut session, &busy), || must(&cluster, &mut holder, "COMMIT"));
         assert!(output.starts_with("n\n11\n"), "{change}: {output}");
         must(&cluster, &mut session, &after);
         let footprint = session.block.writer().unwrap().footprint();
@@ -80,7 +81,8 @@ fn a_waiting_statement_follows_the_end_of_the_holder() {
         must(&cluster, &mut holder, &format!("{held} WHERE id = {id}"));
         must(&cluster, &mut session, &format!("BEGIN ISOLATION LEVEL {level}"));
         let change = format!("UPDATE t SET n = n + 1 WHERE id = {id} AND n < 5 RETURNING n");
-        let output = run_behind(&cluster, (&mut session, &change), (&mut holder, end));
+        let output =
+            run_behind(&cluster, (&mut session, &change), || must(&cluster, &mut holder, end));
         assert!(output.starts_with(answer), "{level}, {held}, {end}: {output}");
         let lock = format!("SELECT FROM t WHERE id = {id} FOR UPDATE NOWAIT");
         assert_eq!(!cluster.run(&mut holder, &lock).contains("55P03"), is_free, "{held}, {end}");

@@ -6,7 +6,7 @@ use super::{must, start};
 
 fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
     let [id, other, third] = [0; 3].map(|_| below(14));
-    match below(75) {
+    match below(88) {
         0..4 => format!("INSERT INTO parent VALUES ({id}, 'n{other}', NULL, {third}.0)"),
         4 => format!("INSERT INTO parent VALUES ({id}, 'n{id}') ON CONFLICT DO NOTHING"),
         5 => format!(
@@ -66,7 +66,20 @@ fn random_statement(below: &mut impl FnMut(u64) -> u64) -> String {
         ),
         53..59 => random_join(below(6), [id, other, third]),
         59..74 => random_query(below(8), [id, other, third]),
+        74..86 => random_keyless(below(12), [id, other]),
         _ => "SELECT * FROM parent ORDER BY id".to_owned(),
+    }
+}
+
+fn random_keyless(kind: u64, [id, other]: [u64; 2]) -> String {
+    match kind {
+        0..3 => format!("INSERT INTO log VALUES ({id}), ({other})"),
+        3..7 => format!("INSERT INTO reading VALUES ({id}, NULL), ({other}, nullif({id} % 4, 0))"),
+        7 => format!("UPDATE log SET id = {other} WHERE id = {id}"),
+        8 => format!("DELETE FROM log WHERE id > {id}"),
+        9 => format!("DELETE FROM reading WHERE id < {id}"),
+        10 => format!("UPDATE seen SET n = (SELECT count(*) FROM reading) WHERE id = {id}"),
+        _ => "SELECT count(*), count(parent) FROM reading".to_owned(),
     }
 }
 
@@ -134,8 +147,8 @@ fn random_blocks_give_the_answers_of_single_statements() {
         }
     }
     must(&blocks, &mut in_block, "COMMIT");
-    for sql in ["parent", "child", "log", "device", "seen"]
-        .map(|table| format!("SELECT * FROM {table} ORDER BY id"))
+    for sql in ["parent", "child", "log", "device", "seen", "reading"]
+        .map(|table| format!("SELECT * FROM {table} ORDER BY {table}::text"))
     {
         assert_eq!(must(&blocks, &mut in_block, &sql), must(&singles, &mut alone, &sql));
     }
