@@ -57,6 +57,7 @@ SCHEMA = [
     "ALTER TABLE profiles ENABLE ROW LEVEL SECURITY",
     "CREATE POLICY own ON profiles USING (tenant = current_setting('app.tenant')::int)",
     "CREATE ROLE tenant IN ROLE pg_read_all_data, pg_write_all_data",
+    "CREATE TABLE payments (time timestamptz NOT NULL, account int, amount int)",
     "ANALYZE",
 ]
 
@@ -110,6 +111,9 @@ LOADS = [
     KeyLoad("a block with an UPDATE under row security, whose trigger sets the time",
             "\\set id random(1, 50000)\nBEGIN;\nSET LOCAL ROLE tenant;\nSET LOCAL app.tenant = 1;\n"
             "UPDATE profiles SET name = 'new' WHERE id = :id;\nCOMMIT"),
+    KeyLoad("a block with an INSERT into a table without a key, and then an UPDATE",
+            "\\set id random(1, 50000)\nBEGIN;\nINSERT INTO payments VALUES (now(), :id, 1);\n"
+            "UPDATE accounts SET balance = balance + 1 WHERE id = :id;\nCOMMIT"),
     KeyLoad("a row by EXECUTE",
             "\\if :round = 1\nPREPARE find (int) AS SELECT * FROM customers WHERE id = $1;\n\\endif\nEXECUTE find (:k)"),
     KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
