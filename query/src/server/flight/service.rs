@@ -390,8 +390,7 @@ impl FlightSqlService for FlightService {
         request: Request<Action>,
     ) -> Result<Response<<Self as Rpc>::DoActionStream>, Status> {
         let sessions = self.sessions.get();
-        sessions.engine().catch_up().await;
-        let answer = session_actions::perform(&sessions, &request).map_err(status)?;
+        let answer = session_actions::perform(&sessions, &request).await.map_err(status)?;
         Ok(answer.map(|body| stream::iter([Ok(arrow_flight::Result { body })]).boxed()))
     }
 

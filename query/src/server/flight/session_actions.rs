@@ -18,9 +18,10 @@ use super::{
 type ActionResult = Result<Response<Bytes>, Error>;
 type ActionBody = fn(&Arc<Sessions>, &Request<Action>) -> ActionResult;
 
+const SET_OPTIONS: &str = "SetSessionOptions";
 /// Name, description and body of each action.
 const ACTIONS: [(&str, &str, ActionBody); 4] = [
-    ("SetSessionOptions", "Sets options for the calls that return the cookie.", set_options),
+    (SET_OPTIONS, "Sets options for the calls that return the cookie.", set_options),
     ("GetSessionOptions", "Returns the options.", get_options),
     ("OpenSession", "Returns the name of a new session, for the header x-session.", open_session),
     ("CloseSession", "Ends a session and removes the options.", close_session),
@@ -34,8 +35,12 @@ pub(super) fn list_actions() -> impl Iterator<Item = ActionType> {
 }
 
 /// Performs an action and returns its result.
-pub(super) fn perform(sessions: &Arc<Sessions>, request: &Request<Action>) -> ActionResult {
+pub(super) async fn perform(sessions: &Arc<Sessions>, request: &Request<Action>) -> ActionResult {
     let name = &request.get_ref().r#type;
+    // An option may name a role or a database.
+    if name == SET_OPTIONS {
+        sessions.engine().catch_up().await;
+    }
     match ACTIONS.iter().find(|(known, ..)| known == name) {
         Some((.., body)) => body(sessions, request),
         None => Err(Error::of("08P01", format_args!("unknown action {name:?}"))),
