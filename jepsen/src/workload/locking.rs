@@ -149,7 +149,8 @@ pub(super) fn define_tables(workload: &Workload, replication: u8) -> Vec<String>
         script.extend([
             "CREATE TABLE parents (key bigint PRIMARY KEY)",
             "INSERT INTO parents VALUES (0)",
-            "CREATE TABLE deferred_children (time timestamptz, key bigint REFERENCES parents DEFERRABLE INITIALLY DEFERRED)",
+            "CREATE TABLE deferred_children (time timestamptz, key bigint REFERENCES parents DEFERRABLE INITIALLY DEFERRED, \
+             id uuid PRIMARY KEY DEFAULT gen_random_uuid())",
         ].map(str::to_owned));
         let column = "key bigint REFERENCES parents ON DELETE CASCADE";
         script.extend(define_hypertable("children", column, "key", replication));

@@ -148,6 +148,7 @@ impl StatementTriggers {
         if triggers.stages.is_some() {
             frame.note_ordered_calls();
         }
+        writer.statement.may_postpone &= !triggers.has_calls() && triggers.stages.is_none();
         let mut firing = TriggerFiring { session, triggers };
         firing.before_statement(writer, &planned.events).await?;
         Ok(firing.needs_rows().then_some(firing))

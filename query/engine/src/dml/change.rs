@@ -40,6 +40,7 @@ use hypertide_planner::{query_plan::QueryPlan, reusable_query::in_batches};
 use hypertide_runtime::{Error, TransactionStatus, access::ChangeRights};
 use hypertide_sql::{
     binder::{
+        is_volatile_call,
         statement::{Action, BoundChange, BoundStatement, Part, is_literal_insert},
         tree::BoundQuery,
     },
@@ -346,13 +347,16 @@ async fn run_planned(
     };
     let CompiledChange { bound, programs } = &mut compiled;
     let running = async {
-        let result = statement.run_parts(session, &mut writer, bound, programs).await?;
+        let result = match statement.run_parts(session, &mut writer, bound, programs).await {
+            Ok(result) => result,
+            Err(error) => return Err(writer.fail_postponed(error).await),
+        };
         copies.note();
         let acted = run_actions(session, &mut writer, std::mem::take(statement.triggers)).await;
         acted
             .inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
         result.check_columns(prepared)?;
-        let written = writer.end_postponed(deadline).await;
+        let written = session.end_postponed(&mut writer, deadline).await;
         written
             .inspect_err(|_| statement.end_attempt(&mut writer, &bound.body, false))
             .map(|()| result)
@@ -438,12 +442,15 @@ async fn begin_parts<'a>(
     Ok(copies)
 }
 
-/// Returns true for an UPDATE, DELETE or MERGE that is a transaction of its own, and whose other work cannot see its write.
+/// Returns true for a change that is a transaction of its own, and whose other work cannot tell when it writes.
 fn writes_once(session: &Session, frame: &Frame, bound: &BoundStatement) -> bool {
+    let Part::Change(change) = &bound.body else { return false };
+    let mut returning = change.returning.iter();
     is_whole_transaction(session)
         && bound.steps.is_empty()
-        && matches!(&bound.body, Part::Change(change) if !matches!(change.action, Action::Insert(_)))
-        && frame.catalog_use() <= CatalogUse::Definitions
+        && !frame.link.has_calls()
+        && (frame.catalog_use() <= CatalogUse::Definitions
+            || !returning.any(|own| own.query.relation.any(&mut is_volatile_call)))
         && frame.ctx.statement().recorder.is_none()
 }
 
@@ -465,7 +472,8 @@ async fn run_actions(
     if !writer.statement.keys.removed.is_empty() {
         Box::pin(referential_actions::run(session, writer, &mut triggers)).await?;
     }
-    if !triggers.is_empty() {
+    // A postponed write has no AFTER triggers, and checks its foreign keys later.
+    if !triggers.is_empty() && !writer.has_postponed() {
         Box::pin(triggers.finish(session, writer)).await?;
     }
     Ok(())

@@ -4,10 +4,10 @@
 
 #![expect(clippy::disallowed_methods, reason = "it is the sink")]
 
-use std::{sync::Arc, time::Instant};
+use std::{pin::pin, sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::{Error, access::Rights};
@@ -95,13 +95,18 @@ impl<'a> InsertSink<'a> {
             let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
             stream = rows;
             if is_bulk {
+                self.writer.statement.may_postpone = false;
                 // A bulk change would overwrite the rows that triggers and earlier parts of the statement write.
                 let writes_at_once = change.is_changed_already
                     || firing.as_deref().is_some_and(TriggerFiring::uses_table);
                 Box::pin(keyed.use_spool(change, writes_at_once)).await?;
             }
         }
+        let mut stream = pin!(stream.peekable());
         while let Some(rows) = stream.try_next().await? {
+            // No other write may follow a postponed one.
+            self.writer.statement.may_postpone = self.writer.may_postpone_rows(table, &rows)
+                && stream.as_mut().peek().await.is_none();
             self.put(in_column_types(frame, table, &rows)?, firing.as_deref_mut()).await?;
         }
         if let Some(keyed) = self.keyed.as_mut().filter(|keyed| keyed.bulk.is_some()) {

@@ -10,6 +10,7 @@ mod constraint_modes;
 mod key_check;
 pub(crate) mod key_queries;
 mod parent_cache;
+mod postponed_check;
 pub(crate) mod violation;
 
 use std::{collections::BTreeSet, mem::take};
@@ -211,10 +212,7 @@ impl Session {
                 if self.block.settled_view().is_some() {
                     Box::pin(key_check::warn_of_newer_keys(self, writer, check.id, &keys)).await?;
                 }
-                let classes = KeyClasses::of(keys.digests()?.into_iter().map(KeyDigest::short));
-                writer
-                    .references
-                    .rely_on(key.parent, CheckedKeys { snapshot: image.snapshot(), classes });
+                writer.references.rely_on(key.parent, checked_at(&image, &keys)?);
                 writer
                     .references
                     .found
@@ -274,13 +272,7 @@ impl Session {
 
     /// Waits for those who remove or lock one of the keys, and makes later ones wait for the transaction.
     async fn hold_referenced(&mut self, keys: &KeyValues<'_>) -> Result<(), Error> {
-        let parent = keys.key.parent;
-        let parts = keys
-            .digests()?
-            .into_iter()
-            .map(|digest| TablePart::Key(parent, Some(digest.short())))
-            .collect();
-        self.locks.hold_parts(parent, parts).await.map(drop)
+        self.locks.hold_parts(keys.key.parent, key_parts(keys)?).await.map(drop)
     }
 
     async fn lock_until_end(&mut self, key: LockKey, mode: LockMode) -> Result<(), Error> {
@@ -301,6 +293,17 @@ impl Session {
         }
         self.frame_of(Snapshot { own, ..Snapshot::newest_of(image) })
     }
+}
+
+fn key_parts(keys: &KeyValues<'_>) -> Result<BTreeSet<TablePart>, Error> {
+    let part = |digest: KeyDigest| TablePart::Key(keys.key.parent, Some(digest.short()));
+    Ok(keys.digests()?.into_iter().map(part).collect())
+}
+
+/// Returns the summary of a check that began with this catalog.
+fn checked_at(image: &Image, keys: &KeyValues<'_>) -> Result<CheckedKeys, Error> {
+    let classes = KeyClasses::of(keys.digests()?.into_iter().map(KeyDigest::short));
+    Ok(CheckedKeys { snapshot: image.snapshot(), classes })
 }
 
 async fn key_locks(link: TableLink<'_>, log: &KeptRows) -> Result<BTreeSet<LockKey>, Error> {

@@ -1,9 +1,12 @@
 //! Buffered and grouped appends, and grouped writes by key, have the effects and answers that they would have one after the other.
 
+mod keyed_members;
+
 use futures::future::join_all;
 use hypertide_write::{
     commit_guard::CommitGuard,
     group_queues::{GroupTurn, GroupedCommit as _},
+    locks::SessionLocks,
     writer::{
         Writer,
         append_group::{GroupMember, GroupOutcome},
@@ -59,6 +62,7 @@ struct WaitingGroup {
     turn: GroupTurn<GroupMember>,
     members: Vec<GroupMember>,
     sessions: Vec<JoinHandle<(String, u64)>>,
+    locks: Vec<SessionLocks>,
 }
 
 impl WaitingGroup {
@@ -69,9 +73,12 @@ impl WaitingGroup {
         let table = image.catalog.table_named("public", "h").unwrap();
         cluster.block_on(async {
             let turn = queues.take_turn([(table.id, table.version)].into());
-            let mut group = Self { turn, members: Vec::new(), sessions: Vec::new() };
+            let mut group =
+                Self { turn, members: Vec::new(), sessions: Vec::new(), locks: Vec::new() };
             for script in scripts {
-                let work = answer(cluster.session(), (*script).to_owned());
+                let session = cluster.session();
+                group.locks.push(session.locks.clone());
+                let work = answer(session, (*script).to_owned());
                 let session = tokio::spawn(CommitGuard::default().over(work));
                 let before = group.members.len();
                 while group.members.len() == before && !session.is_finished() {
@@ -195,7 +202,7 @@ fn a_conflict_or_a_cancellation_concerns_only_its_own_write_by_key() {
 fn members_that_are_cancelled_in_the_queue_or_during_the_fsync_write_nothing() {
     let cluster = cluster_with_table();
     let scripts = [1, 2, 3].map(|n| format!("INSERT INTO h VALUES ({n})"));
-    let WaitingGroup { turn, members, sessions } =
+    let WaitingGroup { turn, members, sessions, .. } =
         WaitingGroup::of(&cluster, &scripts.each_ref().map(String::as_str));
     assert!(members[0].guard.cancel());
     let late = members[1].guard.clone();

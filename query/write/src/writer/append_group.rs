@@ -120,11 +120,12 @@ impl Writer {
     pub(super) async fn join_group(
         &self,
         write: &Arc<PostponedWrite>,
+        checked_keys: BTreeMap<TableId, CheckedKeys>,
         deadline: Instant,
     ) -> GroupOutcome {
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         let (member, outcome) = self.as_member(None, deadline);
-        let member = GroupMember { postponed: Some(Arc::clone(write)), ..member };
+        let member = GroupMember { postponed: Some(Arc::clone(write)), checked_keys, ..member };
         let tables = [(write.table.id, write.table.version)].into();
         match self.context.append_queues.join(tables, member) {
             Some((turn, member)) => {

@@ -7,6 +7,7 @@
 //! - The group asks all replicas once and waits for nobody. After a refusal it aborts, and each member writes by itself.
 //! - An INSERT may leave the search for its keys to the group, too. That searches once, beside its round, at the latest snapshot of
 //!   these members: a reservation covers only the commits after its own.
+//! - The record names the checks of foreign keys of all members, as it does for appends.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -17,8 +18,8 @@ use std::{
 
 use arrow::{array::RecordBatch, compute::concat_batches};
 use futures::future::{BoxFuture, join};
-use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::ids::{ChunkId, Csn};
+use hypertide_meta::catalog::{CheckedKeys, Chunk, Table};
+use hypertide_proto::ids::{ChunkId, Csn, TableId};
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, batch::bytes_of};
 
@@ -55,16 +56,26 @@ pub(super) struct PostponedWrite {
 }
 
 impl Writer {
-    /// Counts an INSERT, and returns true if it may leave the search for its keys to [`Writer::replace_last`].
-    pub fn may_postpone_search(&self, table: &Table, rows: &RecordBatch) -> bool {
+    /// Returns true if the statement may postpone the write of these new rows.
+    pub fn may_postpone_rows(&self, table: &Table, rows: &RecordBatch) -> bool {
         self.statement.may_postpone
             && has_groups(table)
             && (1..=MEMBER_PLACES_MAX).contains(&rows.num_rows())
+    }
+
+    /// Counts an INSERT, and returns true if it may leave the search for its keys to [`Writer::replace_last`].
+    pub fn may_postpone_search(&self, table: &Table, rows: &RecordBatch) -> bool {
+        self.may_postpone_rows(table, rows)
             && self.context.backoff.admit_write(table.id, WriteAssumption::NewKeys)
     }
 
+    /// Returns true if the statement has a write that has not begun.
+    pub const fn has_postponed(&self) -> bool {
+        self.statement.postponed.is_some()
+    }
+
     /// Like [`Writer::replace`], for the last write of a statement. If that [may postpone](super::StatementState::may_postpone) it, the
-    /// statement must call [`Writer::end_postponed`].
+    /// statement must call [`Writer::commit_postponed`] or [`Writer::write_postponed`].
     pub async fn replace_last(
         &mut self,
         table: &Arc<Table>,
@@ -110,11 +121,9 @@ impl Writer {
         rows: &[RecordBatch],
     ) -> bool {
         let places = tombstones.iter().map(|(_, one)| one.touched.as_ref().map(Vec::len));
-        let keys = &self.statement.keys;
         has_groups(table)
-            // Foreign keys lock their parents only after the rows are reserved.
-            && keys.added.is_empty()
-            && keys.removed.is_empty()
+            // The actions of foreign keys follow the write.
+            && self.statement.keys.removed.is_empty()
             && places.sum::<Option<usize>>().is_some_and(|count| count <= MEMBER_PLACES_MAX)
             && rows.iter().map(bytes_of).sum::<usize>() <= INLINE_BYTES_MAX
             && self.has_scopes()
@@ -129,21 +138,30 @@ impl Writer {
         search.refuse_taken(self).await.err().unwrap_or(later)
     }
 
-    /// Commits a postponed write in a group, and sets [`committed_at`](super::StatementState::committed_at). If that fails, does the
-    /// write as [`Writer::replace`] does.
-    pub async fn end_postponed(&mut self, deadline: Instant) -> Result<(), Error> {
-        let Some(write) = self.statement.postponed.take() else { return Ok(()) };
-        if !self.statement_locks().has_claim() {
-            match Box::pin(self.join_group(&write, deadline)).await {
-                GroupOutcome::Committed(index) => {
-                    self.progress = CommitProgress::Ended;
-                    self.statement.committed_at = Some(index);
-                    return Ok(());
-                }
-                GroupOutcome::Unknown(error) => return Err(error),
-                GroupOutcome::Alone => {}
+    /// Commits a postponed write in a group, and sets [`committed_at`](super::StatementState::committed_at). The record names these
+    /// `checks` of its foreign keys. Returns false if the write is still to be done.
+    pub async fn commit_postponed(
+        &mut self,
+        checks: BTreeMap<TableId, CheckedKeys>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let write = self.statement.postponed.as_ref().expect("the caller has asked for it");
+        match Box::pin(self.join_group(write, checks, deadline)).await {
+            GroupOutcome::Committed(index) => {
+                self.progress = CommitProgress::Ended;
+                self.statement.postponed = None;
+                self.statement.keys.added.clear();
+                self.statement.committed_at = Some(index);
+                Ok(true)
             }
+            GroupOutcome::Unknown(error) => Err(error),
+            GroupOutcome::Alone => Ok(false),
         }
+    }
+
+    /// Does a postponed write as [`Writer::replace`] does.
+    pub async fn write_postponed(&mut self, deadline: Instant) -> Result<(), Error> {
+        let Some(write) = self.statement.postponed.take() else { return Ok(()) };
         if let Some(search) = &write.search {
             search.refuse_taken(self).await?;
         }
@@ -190,7 +208,7 @@ impl Writer {
 }
 
 fn has_groups(table: &Table) -> bool {
-    table.hypertable().is_none() && table.triggers.is_empty() && !has_keyless_rows(table)
+    table.hypertable().is_none() && !has_keyless_rows(table)
 }
 
 /// Returns true if no committed row has a key for which a member has not searched.

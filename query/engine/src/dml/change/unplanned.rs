@@ -123,7 +123,7 @@ impl<'a> UnplannedInsert<'a> {
         }
         run_actions(session, &mut writer, triggers).await?;
         result.check_columns(self.prepared)?;
-        writer.end_postponed(session.deadline()).await?;
+        session.end_postponed(&mut writer, session.deadline()).await?;
         finish(session, self.prepared, writer, result, identified).await.map(Some)
     }
 

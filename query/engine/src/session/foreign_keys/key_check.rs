@@ -65,15 +65,12 @@ impl KeyCheck {
         let mut held = BTreeSet::new();
         loop {
             let frame = session.frame_for_keys(writer, &read).await?;
-            let Frame { snapshot: Snapshot { image, .. }, engine, .. } = &frame;
+            let image = &frame.snapshot.image;
             let Some(link) = image.catalog.foreign_key(self.id) else { return Ok(()) };
-            let rows = image.catalog.written(parent).rows;
-            let reads_all =
-                is_cached && rows <= PRELOADED_ROWS_MAX && engine.parent_keys.begin_preload(link);
-            let found = find_parent_keys(&frame, link, Some(keys).filter(|_| !reads_all)).await?;
-            if is_cached {
-                engine.parent_keys.insert(image, link.parent, &found);
-            }
+            let found = match is_cached {
+                true => find_and_cache(&frame, link, keys).await?,
+                false => find_parent_keys(&frame, link, Some(keys)).await?,
+            };
             let missing = keys.filter_by(|digest| !found.contains(&digest))?;
             if missing.count() > 0 {
                 self.refuse_missing(session, &frame, link, missing).await?;
@@ -119,6 +116,20 @@ impl KeyCheck {
     }
 }
 
+/// Returns at least those of the keys that the parent has, and caches them. The frame must read only committed rows of it.
+pub(super) async fn find_and_cache(
+    frame: &Frame,
+    link: TableLink<'_>,
+    keys: &KeyValues<'_>,
+) -> Result<DigestSet, Error> {
+    let Frame { snapshot: Snapshot { image, .. }, engine, .. } = frame;
+    let reads_all = image.catalog.written(link.parent.id).rows <= PRELOADED_ROWS_MAX
+        && engine.parent_keys.begin_preload(link);
+    let found = find_parent_keys(frame, link, Some(keys).filter(|_| !reads_all)).await?;
+    engine.parent_keys.insert(image, link.parent, &found);
+    Ok(found)
+}
+
 /// Warns of a key that the parent has only after the snapshot of a REPEATABLE READ transaction. PostgreSQL refuses such a row.
 pub(super) async fn warn_of_newer_keys(
     session: &mut Session,
@@ -148,7 +159,7 @@ pub(super) async fn warn_of_newer_keys(
 }
 
 /// Returns the locks under which open transactions may have removed those of the keys that were `found`.
-fn removal_locks(
+pub(super) fn removal_locks(
     image: &Image,
     keys: &KeyValues<'_>,
     found: &DigestSet,

@@ -77,6 +77,19 @@ impl SessionLocks {
         Ok(has_waited)
     }
 
+    /// Like [`Self::hold_parts`], but returns false instead of pausing or waiting.
+    pub fn hold_free_parts(&self, table: TableId, mut parts: BTreeSet<TablePart>) -> bool {
+        self.find_gates(table, &parts).is_empty()
+            && self.try_hold_parts(table, &mut parts, false).is_none()
+    }
+
+    /// Frees all parts of a transaction that has written nothing.
+    pub fn free_parts(&self) {
+        if self.held().parts.as_ref().is_some_and(|parts| parts.lock().roll_back_to(0)) {
+            self.0.node.note_freed_parts();
+        }
+    }
+
     /// Returns the gates of these parts, except those whose owners may be waiting for the session.
     fn find_gates(&self, table: TableId, parts: &BTreeSet<TablePart>) -> Vec<LockId> {
         let image = self.0.node.image();
