@@ -347,10 +347,7 @@ async fn run_planned(
     };
     let CompiledChange { bound, programs } = &mut compiled;
     let running = async {
-        let result = match statement.run_parts(session, &mut writer, bound, programs).await {
-            Ok(result) => result,
-            Err(error) => return Err(writer.fail_postponed(error).await),
-        };
+        let result = statement.run_parts(session, &mut writer, bound, programs).await?;
         copies.note();
         let acted = run_actions(session, &mut writer, std::mem::take(statement.triggers)).await;
         acted

@@ -131,11 +131,14 @@ impl Writer {
             && self.may_assume(table, WriteAssumption::NoCompetitor, rows)
     }
 
-    /// Drops a postponed write after a later step of its statement has failed. Returns the error of a taken key, which comes first.
-    pub async fn fail_postponed(&mut self, later: Error) -> Error {
-        let search = self.statement.postponed.take().and_then(|write| write.search.clone());
-        let Some(search) = search else { return later };
-        search.refuse_taken(self).await.err().unwrap_or(later)
+    /// Returns the error of a statement whose step after a postponed write has failed. The write is done after all, and its error comes
+    /// first: a key may be taken, or the step may have seen a row that a competitor changes.
+    pub async fn fail_postponed(&mut self, later: Error, deadline: Instant) -> Error {
+        // A cancelled statement must not begin to wait.
+        if later.state.0.starts_with("57") {
+            return later;
+        }
+        Box::pin(self.write_postponed(deadline)).await.err().unwrap_or(later)
     }
 
     /// Commits a postponed write in a group, and sets [`committed_at`](super::StatementState::committed_at). The record names these

@@ -122,7 +122,10 @@ impl<'a> RunningStatement<'a> {
             };
             let result = self.run_part(session, writer, part, computed).await;
             part.source_mut().into_iter().zip(source).for_each(|(place, query)| *place = query);
-            result
+            match result {
+                Ok(result) => Ok(result),
+                Err(error) => Err(writer.fail_postponed(error, self.deadline).await),
+            }
         };
         self.end_attempt(writer, part, result.is_ok());
         let result = result?;

@@ -117,7 +117,7 @@ impl<'a> UnplannedInsert<'a> {
         if let Some(query) = &compiled.returning {
             let rows = match Box::pin(self.return_rows(session, query, &changed.rows)).await {
                 Ok(rows) => rows,
-                Err(error) => return Err(writer.fail_postponed(error).await),
+                Err(error) => return Err(writer.fail_postponed(error, session.deadline()).await),
             };
             result.returned = Some((Arc::clone(&query.columns), rows));
         }

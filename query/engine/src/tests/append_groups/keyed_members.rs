@@ -110,6 +110,27 @@ fn a_statement_waits_for_an_open_remover_of_its_parent() {
 }
 
 #[test]
+fn returning_fails_only_for_a_row_that_the_statement_has_got() {
+    for (competitor, change, outcome) in [
+        ("UPDATE h SET parent = 1 WHERE n = 1", "UPDATE h SET note = 'x' WHERE n = 1", "rows"),
+        ("UPDATE h SET parent = 1 WHERE n = 1", "UPDATE h SET own = 2 WHERE n = 1", "rows"),
+        ("UPDATE h SET own = 1 WHERE n = 1", "UPDATE h SET own = 2 WHERE n = 1", "22012"),
+        ("INSERT INTO h VALUES (4)", "INSERT INTO h VALUES (4, 3)", "23505"),
+        ("INSERT INTO h VALUES (4)", "INSERT INTO h SELECT 4, 3 ON CONFLICT DO NOTHING", "rows"),
+    ] {
+        let cluster = cluster_with_parent(None);
+        let mut holder = cluster.session();
+        run(&cluster, &mut holder, &format!("BEGIN; {competitor}"));
+        let work = answer(cluster.session(), format!("{change} RETURNING 1 / (parent - 3)"));
+        let waiter = cluster.block_on(async { Some(tokio::spawn(work)) }).unwrap();
+        let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+        while !waiter.is_finished() && value(&cluster, waits) == "0" {}
+        run(&cluster, &mut holder, "COMMIT");
+        assert_eq!(cluster.block_on(waiter).unwrap().0, outcome, "{change}");
+    }
+}
+
+#[test]
 fn statements_with_calls_stay_out_of_groups() {
     let trigger = "CREATE TRIGGER t AFTER INSERT ON h FOR EACH ROW EXECUTE FUNCTION tally()";
     let cluster = cluster_with_parent(Some(trigger));
