@@ -65,7 +65,7 @@ impl Regrouping {
     }
 }
 
-/// Returns the longest wait after a commit that took so long. Waiting as long as that would save nothing.
+/// Returns the longest wait after a commit that took so long. A longer wait would cost more than a second commit.
 pub(super) fn patience_after(commit: Duration) -> Duration {
-    (commit * 3 / 4).min(PATIENCE_MAX)
+    commit.min(PATIENCE_MAX)
 }
