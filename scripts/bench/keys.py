@@ -57,6 +57,9 @@ SCHEMA = [
     "ALTER TABLE profiles ENABLE ROW LEVEL SECURITY",
     "CREATE POLICY own ON profiles USING (tenant = current_setting('app.tenant')::int)",
     "CREATE ROLE tenant IN ROLE pg_read_all_data, pg_write_all_data",
+    "CREATE TABLE owners (id int PRIMARY KEY)",
+    "INSERT INTO owners SELECT generate_series(1, 50000)",
+    "CREATE TABLE visits (id bigserial PRIMARY KEY, owner int REFERENCES owners)",
     "CREATE TABLE payments (time timestamptz NOT NULL, account int, amount int)",
     "ANALYZE",
 ]
@@ -99,6 +102,8 @@ LOADS = [
     KeyLoad("a procedure that updates a row by key", "CALL raise_total(:k)"),
     KeyLoad("a row by key, with `current_user` and a changing comment", "SELECT name, current_user FROM customers WHERE id = :k /* request :k */"),
     KeyLoad("INSERT with `nextval` and a subquery", "INSERT INTO notes VALUES (nextval('numbers'), :k, (SELECT name FROM customers WHERE id = :k))"),
+    KeyLoad("INSERT with a serial key and a foreign key", "\\set id random(1, 50000)\nINSERT INTO visits (owner) VALUES (:id)"),
+    KeyLoad("UPDATE by key, whose trigger sets the time", "\\set id random(1, 50000)\nUPDATE profiles SET name = 'new' WHERE id = :id"),
     KeyLoad("DELETE by key with a cascade", "DELETE FROM items WHERE id = :k"),
     KeyLoad("a block with an UPDATE that also assigns a unique key", "BEGIN;\nUPDATE customers SET email = 'User:k@example.com', name = 'new' WHERE id = :k;\nCOMMIT"),
     KeyLoad("a block with an UPDATE by key and a further condition", "BEGIN;\nUPDATE orders SET total = total + 1 WHERE id = :k AND total >= 0;\nCOMMIT"),
