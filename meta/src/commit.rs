@@ -34,7 +34,7 @@ use crate::{
     leader::Leader,
     memory::now_ms,
     node::Answer,
-    raft::{Appended, NotWritten, Proposal},
+    raft::{NotWritten, Proposal},
 };
 
 /// Maximum number of waiting units. When the queue is full, a proposer waits for a place until its deadline.
@@ -238,7 +238,7 @@ async fn write(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
     let commands = group.iter().flat_map(|unit| unit.commands.iter().cloned()).collect();
     let time_ms = now_ms();
     let log_ms = Some(leader.log_time_ms(time_ms)).filter(|log_ms| *log_ms > time_ms);
-    let proposal = Proposal { time_ms, log_ms, commands, appended: Appended::default() };
+    let proposal = Proposal { time_ms, log_ms, commands };
     leader.group().write(proposal).await.map_err(|error| match error {
         NotWritten::NotLeader => {
             Failure::NotApplied("this access node is not the leader".to_owned())

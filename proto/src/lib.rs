@@ -41,3 +41,5 @@ pub mod tls;
 pub mod trigger;
 pub mod version;
 pub mod wire;
+
+use workspace_features as _;

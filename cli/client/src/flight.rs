@@ -1,6 +1,6 @@
 //! Client for the Flight SQL endpoint.
 
-mod warnings;
+mod header_channel;
 
 use std::{
     sync::Arc,
@@ -33,13 +33,11 @@ use futures::{
 use hypertide_proto::client::MESSAGE_BYTES_MAX;
 use tonic::{Request, Streaming, metadata::MetadataValue};
 
-use self::warnings::WarnedChannel;
+use self::header_channel::HeaderChannel;
 use crate::login::{Login, SqlAddress};
 
 /// Header with the login of a call.
 const AUTHORIZATION: &str = "authorization";
-/// Header with the database of a call.
-const DATABASE: &str = "x-database";
 /// Age at which a token is replaced, long before it expires.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(3600);
 
@@ -74,8 +72,8 @@ pub enum StartedStatement {
 /// A connection to an access node.
 #[derive(Clone, Debug)]
 pub struct Client {
-    flight: FlightSqlServiceClient<WarnedChannel>,
-    channel: WarnedChannel,
+    flight: FlightSqlServiceClient<HeaderChannel>,
+    channel: HeaderChannel,
     /// Name of the open session.
     session: Option<Bytes>,
     login: Arc<Login>,
@@ -131,23 +129,18 @@ impl Client {
             token.set_sensitive(true);
             request.metadata_mut().insert(AUTHORIZATION, token);
         }
-        if let Some(name) = &self.login.database {
-            request.metadata_mut().insert(DATABASE, name.parse()?);
-        }
         let answer = self.flight.inner_mut().do_action(request).await;
         Ok(answer.map_err(|status| status_in_words(&status))?.into_inner())
     }
 
     /// Connects and logs in.
     pub async fn connect(at: &SqlAddress) -> anyhow::Result<Self> {
-        let channel = WarnedChannel::new(at.login.flight_channels()?.get(&at.address)?);
+        let channel = at.login.flight_channels()?.get(&at.address)?;
+        let channel = HeaderChannel::new(channel, at.login.database.as_deref())?;
         let flight = FlightServiceClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut flight = FlightSqlServiceClient::new_from_inner(flight);
-        if let Some(name) = &at.login.database {
-            flight.set_header(DATABASE, name);
-        }
         // The first call shows whether the server is reachable.
         let password = at.login.password()?.unwrap_or_default();
         let shaken = log_in(&mut flight, (at.login.role(), password)).await;
@@ -245,7 +238,7 @@ impl Client {
 
 /// Logs in with a role and its password. The server may return a token, which all later calls carry.
 async fn log_in(
-    flight: &mut FlightSqlServiceClient<WarnedChannel>,
+    flight: &mut FlightSqlServiceClient<HeaderChannel>,
     (role, password): (&str, &str),
 ) -> anyhow::Result<()> {
     let login = BASE64_STANDARD.encode(format!("{role}:{password}"));

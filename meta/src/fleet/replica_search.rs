@@ -51,7 +51,7 @@ mod tests {
     use std::cell::Cell;
 
     use hypertide_proto::ids::Csn;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
     use super::*;
     use crate::catalog::Tail;

@@ -228,12 +228,14 @@ fn remove_file(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use hypertide_proto::{ids::Csn, schema::TableSchema};
-    use openraft::CommittedLeaderId;
 
     use super::*;
     use crate::{
         catalog::Command,
-        raft::tests::power::{Cut, Recorder},
+        raft::{
+            tests::power::{Cut, Recorder},
+            types::log_id,
+        },
     };
 
     fn over(database: Database) -> CatalogFile {
@@ -243,7 +245,7 @@ mod tests {
     }
 
     fn at(index: u64) -> Applied {
-        let last = LogId::new(CommittedLeaderId::new(1, 1), index);
+        let last = log_id(1, 1, index);
         Applied { last: Some(last), membership: Membership::default() }
     }
 

@@ -133,7 +133,7 @@ fn attach_tail(dir: &Path, log: &LogFile) -> io::Result<()> {
     log.attach_tail(|| {
         let file = open_private(&dir.join(TAIL_FILE))?;
         sync_dir(dir)?;
-        Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+        Ok(Box::new(FileBackend::new(file)))
     })
 }
 
@@ -152,7 +152,7 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<Database, Error> {
     let opened = std::thread::spawn(move || {
         let mut options = Database::builder();
         options.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(suspect);
-        options.create_with_backend(FileBackend::new(open_private(&opening)?)?)
+        options.create_with_backend(FileBackend::new(open_private(&opening)?))
     });
     match opened.join() {
         Ok(Ok(database)) => Ok(database),

@@ -9,14 +9,14 @@ use hypertide_proto::{
     ids::{AccessId, ClusterId},
     version::ClusterVersion,
 };
-use openraft::{BasicNode, CommittedLeaderId};
+use openraft::BasicNode;
 
 use super::{
     directory::{DirectoryMarks, Formed, open_log},
     files::sync_dir,
     log_file::FORMED,
     snapshot::Snapshots,
-    types::{LogId, Membership, SnapshotMeta},
+    types::{Membership, SnapshotMeta, log_id},
 };
 use crate::{Error, catalog::rebuild::Rebuilt, encoding::encode};
 
@@ -61,13 +61,11 @@ fn fill(dir: &Path, founder: &Founder, rebuilt: &Rebuilt) -> Result<(), Error> {
     DirectoryMarks::new(dir, id)
         .raise_format(rebuilt.catalog.cluster_version())
         .map_err(storage)?;
-    let last = LogId::new(CommittedLeaderId::new(1, id.0), rebuilt.index);
+    let last = log_id(1, id.0, rebuilt.index);
     let voter = BTreeMap::from([(id.0, BasicNode::new(&rpc))]);
-    let membership = openraft::Membership::new(vec![[id.0].into()], voter);
     let meta = SnapshotMeta {
         last_log_id: Some(last),
-        last_membership: Membership::new(Some(last), membership),
-        snapshot_id: format!("{}-{}", last.leader_id.term, last.index),
+        last_membership: Membership::new(Some(last), voter.into()),
     };
     let snapshots = Snapshots::open(dir).map_err(storage)?;
     let written = snapshots.write(&meta, &rebuilt.catalog).map_err(storage)?;

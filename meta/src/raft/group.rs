@@ -16,10 +16,14 @@ use hypertide_proto::{
     wire::meta::RaftVote,
 };
 use openraft::{
-    BasicNode, Config, SnapshotPolicy,
-    error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError},
+    BasicNode, ChangeMembers, Config, Instant as _, ReadPolicy, ServerState, SnapshotPolicy,
+    async_runtime::WatchReceiver as _,
+    errors::{
+        ChangeMembershipError, ClientWriteError, ForwardReason, InitializeError,
+        LinearizableReadError, RaftError,
+    },
     metrics::RaftServerMetrics,
-    storage::RaftLogStorage as _,
+    raft::ClientWriteResponse,
 };
 use tokio::sync::watch;
 
@@ -33,7 +37,7 @@ use super::{
     quorum_read::{LogEnd, PairRead, QuorumRead},
     snapshot_policy,
     state_machine::StateMachine,
-    types::{LogId, Proposal, TypeConfig},
+    types::{Proposal, Raft, TypeConfig},
 };
 use crate::{
     Error,
@@ -42,13 +46,13 @@ use crate::{
     node::{Answer, Image},
 };
 
-type Raft = openraft::Raft<TypeConfig>;
-
 /// Time for the log to answer after this node stopped leading. Normally the new leader's first message replaces or
 /// commits the entry.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
 /// Time since the last answer of a majority after which a leader doubts that there is one.
-const QUORUM_AGE_MAX_MS: u64 = 1_000;
+const QUORUM_AGE_MAX: Duration = Duration::from_secs(1);
+/// Pause before a change of the members is proposed again to a leader that was not ready for it.
+const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 /// Time limit for an answer of the log while this node leads. Without a majority there is none.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -72,9 +76,6 @@ pub(crate) struct Group {
     peers: Peers,
     log_end: LogEnd,
     log_file: Weak<LogFile>,
-    /// The last entry of the log when this process started. A leader that returns before an election leads on in its old term,
-    /// with a stored commit index that may lack entries which it has acknowledged.
-    last_at_start: Option<LogId>,
     disk: Arc<DiskWatchdog>,
     marks: Arc<DirectoryMarks>,
     comparison_points: Arc<ComparisonPoints>,
@@ -122,7 +123,7 @@ pub(crate) enum NotRead {
 impl Group {
     /// Starts Raft on this node.
     pub(crate) async fn start(setup: Setup) -> Result<Self, Error> {
-        let Setup { id, dir, formed, mut log, images, channels, peers, tuning } = setup;
+        let Setup { id, dir, formed, log, images, channels, peers, tuning } = setup;
         let storage =
             |error: &dyn fmt::Display| Error::Storage(format!("could not start Raft: {error}"));
         let peers = Peers {
@@ -150,7 +151,6 @@ impl Group {
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
         let log_end = log.end();
         let log_file = log.file();
-        let last_at_start = log.get_log_state().await.map_err(|error| storage(&error))?.last_log_id;
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
         tokio::spawn(snapshot_policy::keep_taking(raft.clone(), peers.images.clone(), dir, tuning));
@@ -161,7 +161,6 @@ impl Group {
             peers,
             log_end,
             log_file,
-            last_at_start,
             disk,
             marks,
             comparison_points,
@@ -251,12 +250,12 @@ impl Group {
 
     /// Returns the leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<AccessId> {
-        self.raft.server_metrics().borrow().current_leader.map(AccessId)
+        leader_in(&self.raft.server_metrics().borrow_watched())
     }
 
     pub(crate) fn view(&self) -> View {
         let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let addressed = |id: u64| {
             (
@@ -265,24 +264,28 @@ impl Group {
             )
         };
         View {
-            leader: metrics.current_leader.map(AccessId),
+            leader: leader_in(&metrics),
             term: metrics.vote.leader_id().term,
             voters: membership.voter_ids().map(addressed).collect(),
-            learners: membership.learner_ids().map(addressed).collect(),
+            learners: membership.non_write_voter_ids().map(addressed).collect(),
         }
     }
 
     /// Returns true if a majority has answered this node, the leader, recently.
     pub(crate) fn has_quorum(&self) -> bool {
-        let age = self.raft.metrics().borrow().millis_since_quorum_ack;
-        age.is_some_and(|age| age < QUORUM_AGE_MAX_MS) || self.voters().len() == 1
+        let answered = self.raft.metrics().borrow_watched().last_quorum_acked;
+        answered.is_some_and(|at| at.elapsed() < QUORUM_AGE_MAX) || self.voters().len() == 1
     }
 
     /// Waits until the leader or the voters change, or until `within` has passed.
     pub(crate) async fn changed(&self, within: Duration) {
+        let roles = |metrics: &RaftServerMetrics<TypeConfig>| {
+            (metrics.vote, leader_in(metrics), *metrics.membership_config.log_id())
+        };
         let mut metrics = self.raft.server_metrics();
-        metrics.mark_unchanged();
-        let _timeout = tokio::time::timeout(within, metrics.changed()).await;
+        let before = roles(&metrics.borrow_and_update());
+        let _timeout =
+            tokio::time::timeout(within, metrics.wait_until(|now| roles(now) != before)).await;
     }
 
     /// Appends a proposal to the log. Returns its index and the answers to its commands.
@@ -290,14 +293,10 @@ impl Group {
         if let Some(version) = proposal.raised_version() {
             self.prepare_directory(version).await.map_err(NotWritten::Refused)?;
         }
-        let appended = proposal.appended.clone();
         match self.answered(self.raft.client_write(proposal)).await {
             Ok(Ok(written)) => Ok((written.log_id.index, written.data)),
-            // openraft also returns this error for an entry that a new leader has replaced here. Another node may still
-            // have that entry, and commit it if it is elected next.
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))
-                if !appended.is_set() =>
-            {
+            // An entry that a new leader has replaced here gives another error: a third node may still commit it.
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(NotWritten::NotLeader)
             }
             Ok(Err(error)) => Err(NotWritten::Unknown(error.to_string())),
@@ -307,17 +306,16 @@ impl Group {
 
     /// Waits for the answer to a change of the log, but not much longer than this node leads.
     ///
-    /// openraft answers when the entry is applied or truncated. A leader that was cut off, and receives a raft snapshot
-    /// when it returns, does neither, so its callers would wait forever.
+    /// openraft answers when the entry is applied or discarded, which needs a new leader that reaches this node.
     async fn answered<T>(&self, answer: impl Future<Output = T>) -> Result<T, &'static str> {
         let term = self.view().term;
         let deposed = async {
             let mut metrics = self.raft.server_metrics();
-            let leads = |metrics: &RaftServerMetrics<u64, BasicNode>| {
-                metrics.current_leader == Some(self.id.0) && metrics.vote.leader_id().term == term
+            let leads = |metrics: &RaftServerMetrics<TypeConfig>| {
+                leader_in(metrics) == Some(self.id) && metrics.vote.leader_id().term == term
             };
             // An error means that Raft has stopped.
-            drop(metrics.wait_for(|metrics| !leads(metrics)).await);
+            drop(metrics.wait_until(|metrics| !leads(metrics)).await);
             tokio::time::sleep(ANSWER_GRACE).await;
         };
         tokio::select! {
@@ -329,9 +327,9 @@ impl Group {
 
     /// Returns the index that a linearizable read starting now must have applied. Only the leader knows it.
     pub(crate) async fn read_index(&self) -> Result<u64, NotRead> {
-        match self.raft.get_read_log_id().await {
-            Ok((Some(id), _)) => Ok(self.index_to_read(id)),
-            Ok((None, _)) | Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
+        match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
+            Ok((id, _)) => Ok(id.log_id().index),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
                 Err(NotRead::NotLeader)
             }
             Err(error) => Err(NotRead::NoQuorum(error.to_string())),
@@ -349,28 +347,22 @@ impl Group {
         let read = PairRead { leader: self.id.0, follower: follower.0, vote };
         let confirmed = self.raft.with_raft_state(move |state| {
             let voters = state.membership_state.effective();
-            let is_settled = *voters.log_id() <= state.committed;
-            let committed = state.committed.filter(|_| is_settled)?;
+            let committed = *state.local_committed().filter(|id| *voters.log_id() <= Some(**id))?;
             read.confirms(state.vote_ref(), committed, voters.membership().get_joint_config())
-                .then_some(committed)
+                .then_some(committed.index)
         });
-        confirmed.await.ok()?.map(|id| self.index_to_read(id))
-    }
-
-    /// Log ids are ordered by term first, so the last entry at the start matters only in its own term.
-    fn index_to_read(&self, committed: LogId) -> u64 {
-        self.last_at_start.map_or(committed, |last| last.max(committed)).index
+        confirmed.await.ok()?
     }
 
     /// Returns the applied index if a majority confirms that no later entry is committed. `turn` chooses the voters to ask.
     pub(crate) async fn quorum_read(&self, turn: usize) -> Option<u64> {
-        let read = QuorumRead::new(&self.raft.metrics().borrow(), &self.log_end, turn)?;
+        let read = QuorumRead::new(&self.raft.metrics().borrow_watched(), &self.log_end, turn)?;
         read.confirm(&self.peers).await
     }
 
     /// Like [`Group::quorum_read`], but only if this node is the only voter.
     pub(crate) fn read_alone(&self) -> Option<u64> {
-        QuorumRead::confirm_alone(&self.raft.metrics().borrow(), &self.log_end)
+        QuorumRead::confirm_alone(&self.raft.metrics().borrow_watched(), &self.log_end)
     }
 
     /// Returns an upper bound on the indexes of the entries that this node has acknowledged, except for those of a snapshot.
@@ -381,7 +373,7 @@ impl Group {
     /// Returns the voters; during a change, the new ones.
     pub(crate) fn voters(&self) -> BTreeSet<u64> {
         let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let configs = metrics.membership_config.membership().get_joint_config();
         configs.last().cloned().unwrap_or_default()
     }
@@ -389,7 +381,7 @@ impl Group {
     /// Returns the new voters if a change of the voters is incomplete.
     pub(crate) fn joint(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         match metrics.membership_config.membership().get_joint_config().as_slice() {
             [_, .., last] => Some(last.clone()),
             _ => None,
@@ -398,8 +390,7 @@ impl Group {
 
     /// Adds a node as a learner.
     pub(crate) async fn add_learner(&self, id: AccessId, rpc: &str) -> Result<(), String> {
-        let added = self.answered(self.raft.add_learner(id.0, BasicNode::new(rpc), false)).await?;
-        added.map(drop).map_err(|error| error.to_string())
+        self.change_members(|| self.raft.add_learner(id.0, BasicNode::new(rpc), false)).await
     }
 
     pub(crate) fn has_learner(&self, id: AccessId) -> bool {
@@ -407,31 +398,60 @@ impl Group {
     }
 
     pub(crate) async fn remove_learner(&self, id: AccessId) -> Result<(), String> {
-        let change = openraft::ChangeMembers::RemoveNodes([id.0].into());
-        let changed = self.answered(self.raft.change_membership(change, false)).await?;
-        changed.map(drop).map_err(|error| error.to_string())
+        let removal = || ChangeMembers::RemoveNodes([id.0].into());
+        self.change_members(|| self.raft.change_membership(removal(), false)).await
     }
 
     /// Returns the number of entries that a node lacks, as the leader knows it.
     pub(crate) fn lag(&self, id: AccessId) -> Option<u64> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref()?.get(&id.0)?.as_ref()?.index;
         Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched))
     }
 
-    /// Changes the voters, through a joint configuration.
+    /// Changes the voters; through a joint configuration unless all old and new majorities overlap.
     pub(crate) async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), String> {
-        let changed = self.answered(self.raft.change_membership(voters, false)).await?;
-        changed.map(drop).map_err(|error| error.to_string())
+        self.change_members(|| self.raft.change_membership(voters.clone(), false)).await
+    }
+
+    /// Proposes a change of the members, and again while this leader lacks a commit of its own or a recent answer of a majority.
+    async fn change_members<F>(&self, propose: impl Fn() -> F) -> Result<(), String>
+    where
+        F: Future<
+            Output = Result<
+                ClientWriteResponse<TypeConfig>,
+                RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+            >,
+        >,
+    {
+        let is_early = |error: &ClientWriteError<TypeConfig>| match error {
+            ClientWriteError::ForwardToLeader(forward) => {
+                forward.reason == ForwardReason::LeaseExpired
+            }
+            ClientWriteError::ChangeMembershipError(error) => {
+                matches!(error, ChangeMembershipError::UncommittedLeaderLog(_))
+            }
+            _ => false,
+        };
+        let changing = async {
+            loop {
+                match propose().await {
+                    Err(RaftError::APIError(error)) if is_early(&error) => {}
+                    result => return result.map(drop).map_err(|error| error.to_string()),
+                }
+                tokio::time::sleep(CHANGE_PAUSE).await;
+            }
+        };
+        self.answered(changing).await?
     }
 
     /// Waits until Raft has stopped for good, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
-        // Unlike the full metrics, these do not change with every entry. Their sender ends with Raft.
+        // These metrics change least often. Their sender ends with Raft.
         let mut server = self.raft.server_metrics();
         while server.changed().await.is_ok() {}
-        match &self.raft.metrics().borrow().running_state {
+        match &self.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             Ok(()) => "Raft has stopped".to_owned(),
         }
@@ -454,10 +474,18 @@ impl Group {
 
     /// Stops Raft on this node.
     pub(crate) async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
     }
+}
+
+/// Returns the leader. The vote goes on naming one that has removed itself from the voters.
+fn leader_in(metrics: &RaftServerMetrics<TypeConfig>) -> Option<AccessId> {
+    let leader = metrics.current_leader?;
+    let votes = metrics.membership_config.membership().voter_ids().any(|id| id == leader);
+    (votes && (leader != metrics.id || metrics.state == ServerState::Leader))
+        .then_some(AccessId(leader))
 }
 
 fn raft_config(cluster: ClusterId, tuning: &Tuning) -> Result<Config, Box<openraft::ConfigError>> {
@@ -470,7 +498,6 @@ fn raft_config(cluster: ClusterId, tuning: &Tuning) -> Result<Config, Box<openra
         // See `snapshot_policy.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        replication_lag_threshold: tuning.snapshot_entries + tuning.snapshot_entries / 4,
         install_snapshot_timeout: 60_000,
         ..Config::default()
     };

@@ -168,7 +168,7 @@ impl LogFile {
         drop(recent);
         if let Some(txn) = txn {
             let table = txn.map_err(disk)?.open_table(LOG).map_err(disk)?;
-            for row in table.range::<u64>(stored).map_err(disk)? {
+            for row in table.range(stored).map_err(disk)? {
                 let (index, value) = row.map_err(disk)?;
                 if !take(index.value(), value.value())? {
                     break;

@@ -12,8 +12,8 @@ use std::{
 
 use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use openraft::{
-    EntryPayload, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader,
-    storage::{LogFlushed, RaftLogStorage},
+    LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,7 +22,7 @@ use super::{
     disk_watchdog::DiskWatchdog,
     log_file::{FORMED, LogFile, VOTE, stored_entry},
     quorum_read::LogEnd,
-    types::{Entry, LogId, StorageError, TypeConfig, Vote},
+    types::{Entry, LogId, TypeConfig, Vote},
 };
 use crate::{Error, encoding::encode};
 
@@ -188,37 +188,29 @@ impl Writer {
     }
 }
 
-/// Converts an I/O error to openraft's type. Every such error stops the node.
-fn failed(subject: ErrorSubject<u64>, verb: ErrorVerb) -> impl FnOnce(io::Error) -> StorageError {
-    move |error| StorageError::from_io_error(subject, verb, error)
-}
-
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let entries = self.file.entries(range, usize::MAX);
-        entries.map_err(failed(ErrorSubject::Logs, ErrorVerb::Read))
+    ) -> io::Result<Vec<Entry>> {
+        self.file.entries(range, usize::MAX)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let entries = self.file.entries(start..end, MESSAGE_BYTES);
-        entries.map_err(failed(ErrorSubject::Logs, ErrorVerb::Read))
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.file.entries(start..end, MESSAGE_BYTES)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.file.meta(VOTE)
     }
 }
 
+/// Every error stops the node.
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let bounds = self.file.bounds();
-        let (last_purged_log_id, last_log_id) =
-            bounds.map_err(failed(ErrorSubject::Logs, ErrorVerb::Read))?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let (last_purged_log_id, last_log_id) = self.file.bounds()?;
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
@@ -226,74 +218,41 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let error = failed(ErrorSubject::Vote, ErrorVerb::Write);
-        let body = match encode(vote) {
-            Ok(body) => body,
-            Err(bad) => return Err(error(bad)),
-        };
-        let write = Write::Meta { key: VOTE, body };
-        self.write(write).await.map_err(error)
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.file.meta(VOTE).map_err(failed(ErrorSubject::Vote, ErrorVerb::Read))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.write(Write::Meta { key: VOTE, body: encode(vote)? }).await
     }
 
     /// Kept in memory; the next append makes it durable. After a crash an old value only means that fewer
     /// entries are applied at start; read barriers do not rely on it.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.file.note_committed(committed).map_err(failed(ErrorSubject::Store, ErrorVerb::Write))
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.file.note_committed(committed)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        self.file.committed().map_err(failed(ErrorSubject::Store, ErrorVerb::Read))
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        self.file.committed()
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    /// Returns after the fsync, because openraft may send and apply the entries from then on.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let error = failed(ErrorSubject::Logs, ErrorVerb::Write);
         let entries: Vec<Entry> = entries.into_iter().collect();
-        for entry in &entries {
-            self.end.raise_to(entry.log_id.index);
-            if let EntryPayload::Normal(proposal) = &entry.payload {
-                proposal.appended.set();
-            }
+        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+            self.end.raise_to(last.log_id.index);
+            let values = entries.iter().map(stored_entry).collect::<io::Result<_>>()?;
+            self.write(Write::Append { first: first.log_id.index, values }).await?;
         }
-        let result = match entries.first().map(|entry| entry.log_id.index) {
-            None => Ok(()),
-            Some(first) => match entries.iter().map(stored_entry).collect() {
-                Ok(values) => self.write(Write::Append { first, values }).await,
-                Err(bad) => Err(bad),
-            },
-        };
-        // openraft acknowledges the entries when the callback is called, so it must follow the fsync.
-        match result {
-            Ok(()) => {
-                callback.log_io_completed(Ok(()));
-                Ok(())
-            }
-            Err(bad) => {
-                callback.log_io_completed(Err(io::Error::other(bad.to_string())));
-                Err(error(bad))
-            }
-        }
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let write = Write::Truncate { since: log_id.index };
-        self.write(write).await.map_err(failed(ErrorSubject::Logs, ErrorVerb::Delete))
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        self.write(Write::Truncate { since: last_kept.next_index() }).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let write = Write::Purge { upto: log_id };
-        self.write(write).await.map_err(failed(ErrorSubject::Logs, ErrorVerb::Delete))
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        self.write(Write::Purge { upto: log_id }).await
     }
 }

@@ -4,7 +4,6 @@ mod commit_notice;
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     io,
     sync::{
         Arc,
@@ -14,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture, stream::BoxStream};
 use hypertide_proto::{
     call_stream::{APPEND, LOG_END},
     client::Channels,
@@ -23,27 +23,23 @@ use hypertide_proto::{
     wire::meta::{RaftReply, RaftRequest},
 };
 use openraft::{
-    BasicNode, ErrorSubject, ErrorVerb, RaftNetwork, RaftNetworkFactory, Snapshot,
-    error::{
-        Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError,
-        Unreachable,
-    },
+    BasicNode, ErrorSubject, ErrorVerb, RaftNetworkFactory, RaftNetworkV2, StorageError,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-    },
+    raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::{mpsc, watch},
-    task::AbortHandle,
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
 };
+use tokio::sync::{mpsc, watch};
 use tonic::{Request, Response, Status};
 
-use self::commit_notice::{AppendRun, NOTICE_DELAY, WaitingFollowers};
+use self::commit_notice::{AppendRun, WaitingFollowers};
 use super::{
+    messages::{AppendAnswer, SnapshotHead},
     snapshot::SnapshotFile,
-    types::{SnapshotMeta, StorageError, TypeConfig, Vote},
+    types::{Snapshot, TypeConfig, Vote},
 };
 use crate::{
     encoding::{decode, encode},
@@ -57,16 +53,8 @@ const PIECES_MAX: usize = 4;
 /// Pause before an unreachable node is tried again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);
 
-type RpcFailure<E = RaftError<u64>> = RPCError<u64, BasicNode, E>;
-
-/// The first message of a snapshot transfer.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SnapshotHead {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
-    pub(super) bytes: u64,
-}
+type RpcFailure = RPCError<TypeConfig>;
+type Appended = Result<AppendResult<TypeConfig>, RpcFailure>;
 
 /// Factory of the clients for the other access nodes.
 #[derive(Clone, Debug)]
@@ -105,9 +93,6 @@ pub(super) struct Peer {
     target: AccessId,
     /// Address of the node when the group was formed.
     formed_at: String,
-    run: AppendRun,
-    /// The task that sends a postponed commit notice.
-    notice: Option<AbortHandle>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Peers {
@@ -125,13 +110,7 @@ impl Peers {
 
     /// Returns the client of a node that had this address when the group was formed.
     pub(super) fn client(&self, target: u64, formed_at: String) -> Peer {
-        Peer {
-            peers: self.clone(),
-            target: AccessId(target),
-            formed_at,
-            run: AppendRun::default(),
-            notice: None,
-        }
+        Peer { peers: self.clone(), target: AccessId(target), formed_at }
     }
 }
 
@@ -177,19 +156,15 @@ impl Peer {
         Ok(request)
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn reply<T: DeserializeOwned>(
         &self,
         answer: Result<RaftReply, Status>,
     ) -> Result<T, RpcFailure> {
         let body = answer.map_err(|status| self.failed(status))?.body;
-        let result: Result<T, RaftError<u64>> =
-            decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target.0, error)))
+        let result: Result<T, IgnoredAny> = decode(&body).map_err(|error| broken(&error))?;
+        result.map_err(|_| Unreachable::from_string("Raft has stopped on the other node").into())
     }
-}
 
-impl Peer {
     /// Classifies a call without an answer. If the node was not reached, the next call uses its other address.
     fn failed(&self, status: Status) -> RpcFailure {
         let failure = unreached(status.into());
@@ -203,7 +178,7 @@ impl Peer {
 }
 
 /// Classifies a call without an answer. After `Unreachable`, openraft pauses; after any other error it retries at once.
-fn unreached<E: std::error::Error>(error: RpcError) -> RPCError<u64, BasicNode, E> {
+fn unreached(error: RpcError) -> RpcFailure {
     match error.code {
         Code::Unavailable | Code::WrongNode | Code::Denied | Code::Version => {
             RPCError::Unreachable(Unreachable::new(&error))
@@ -216,38 +191,44 @@ fn broken(error: &io::Error) -> RpcFailure {
     RPCError::Network(NetworkError::new(error))
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotFile;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
-        // This message has the same commit position or a later one.
-        if let Some(notice) = self.notice.take() {
-            notice.abort();
-        }
-        // Older programs do not name themselves when they wait.
-        if self.run.may_postpone(&rpc, Instant::now())
-            && self.peers.cluster_version() >= ClusterVersion::SMALL_WRITES
-            && !self.peers.waiting.contains(self.target)
-        {
-            let sending = self.clone().send_notice(rpc, option.hard_ttl());
-            self.notice = Some(tokio::spawn(sending).abort_handle());
-            return Ok(AppendEntriesResponse::Success);
-        }
-        let run = std::mem::take(&mut self.run);
-        let answer = self.send_append(&rpc, option.hard_ttl()).await?;
-        if answer.is_success() {
-            self.run = run.after(&rpc, Instant::now());
-        }
-        Ok(answer)
+    ) -> Appended {
+        self.send_append(&rpc, option.hard_ttl()).await
+    }
+
+    /// Sends one message after another, until one is not accepted.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RpcFailure>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let (peer, within) = (&*self, option.hard_ttl());
+        let start = Some((input.fuse(), AppendRun::default()));
+        let answers = futures::stream::unfold(start, move |state| async move {
+            let (mut input, run) = state?;
+            let rpc = run.next_message(&mut input, || peer.needs_notice()).await?;
+            let answer = peer.send_append(&rpc, within).await;
+            let next =
+                matches!(answer, Ok(Ok(_))).then(|| (input, run.after(&rpc, Instant::now())));
+            Some((answer, next))
+        });
+        std::future::ready(Ok(answers.boxed())).boxed()
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
+        rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RpcFailure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         let request = self.request(&rpc, option.hard_ttl()).map_err(|error| broken(&error))?;
         let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
         self.reply(client.vote(request).await.map(Response::into_inner))
@@ -256,10 +237,10 @@ impl RaftNetwork<TypeConfig> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sending = self.send_snapshot(vote, snapshot, option.hard_ttl());
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -267,49 +248,46 @@ impl RaftNetwork<TypeConfig> for Peer {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE)))
     }
 }
 
 impl Peer {
+    /// Returns true if the node must learn of a commit at once. Older programs do not name themselves when they wait.
+    fn needs_notice(&self) -> bool {
+        self.peers.cluster_version() < ClusterVersion::SMALL_WRITES
+            || self.peers.waiting.contains(self.target)
+    }
+
     async fn send_append(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
         within: Duration,
-    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
+    ) -> Appended {
         let request = self.message(encode(rpc).map_err(|error| broken(&error))?);
-        self.reply(APPEND.call_within(&self.peers.channels, &self.address(), request, within).await)
-    }
-
-    async fn send_notice(self, rpc: AppendEntriesRequest<TypeConfig>, within: Duration) {
-        tokio::time::sleep(NOTICE_DELAY).await;
-        if let Err(error) = self.send_append(&rpc, within).await {
-            tracing::debug!(%error, "a commit notice failed; the next heartbeat repeats it");
-        }
+        let reply =
+            APPEND.call_within(&self.peers.channels, &self.address(), request, within).await;
+        let result = self.reply::<AppendAnswer>(reply)?.into_result(rpc);
+        result.ok_or_else(|| Unreachable::from_string("a conflict before the first entry").into())
     }
 
     async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         within: Duration,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unread = |error| {
             let subject = ErrorSubject::Snapshot(None);
             StreamingError::from(StorageError::from_io_error(subject, ErrorVerb::Read, error))
         };
-        let refused = |error: RpcError| match error.code {
-            Code::Unavailable | Code::WrongNode | Code::Denied | Code::Version => {
-                Unreachable::new(&error).into()
-            }
-            _ => StreamingError::Network(NetworkError::new(&error)),
-        };
-        let bytes = snapshot.snapshot.bytes().map_err(unread)?;
-        let head = encode(&SnapshotHead { vote, meta: snapshot.meta, bytes }).map_err(unread)?;
+        let Snapshot { meta, snapshot: file } = snapshot;
+        let bytes = file.bytes().map_err(unread)?;
+        let head = encode(&SnapshotHead { vote, meta: (&meta).into(), bytes }).map_err(unread)?;
         let (messages, stream) = mpsc::channel(PIECES_MAX);
-        let reading = tokio::spawn(self.clone().read_pieces(head, *snapshot.snapshot, messages));
-        let mut client = self.peers.channels.raft(&self.address()).map_err(refused)?;
+        let reading = tokio::spawn(self.clone().read_pieces(head, file, messages));
+        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
         let mut request = Request::new(tokio_stream::wrappers::ReceiverStream::new(stream));
         request.set_timeout(within);
         let answer = client.snapshot(request).await;
@@ -317,10 +295,7 @@ impl Peer {
         if let Ok(Err(error)) = reading.await {
             return Err(unread(error));
         }
-        let body = answer.map_err(|status| refused(status.into()))?.into_inner().body;
-        let result: Result<SnapshotResponse<u64>, Fatal<u64>> =
-            decode(&body).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
-        result.map_err(|error| StreamingError::RemoteError(RemoteError::new(self.target.0, error)))
+        Ok(self.reply(answer.map(Response::into_inner))?)
     }
 
     async fn read_pieces(

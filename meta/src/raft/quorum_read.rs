@@ -2,8 +2,8 @@
 //!
 //! Every committed entry is in the logs of a majority, and any two majorities share a node. So if this node has applied entry
 //! A, and the logs of a majority end at A or earlier, no later entry was committed before they were asked. The proof needs
-//! neither a leader nor a clock. The voters are those as of A: a change of the voters is itself a later entry, which a majority
-//! of the old ones must hold.
+//! neither a leader nor a clock. The voters are those as of A: a change of the voters is itself a later entry, and every
+//! majority of the old ones includes a node that holds it once it is committed.
 //!
 //! A longer log proves nothing, because its entries may never be committed. The reader then asks the leader, which needs
 //! no round either if the two are a majority ([`PairRead`]).
@@ -18,11 +18,11 @@ use std::{
 
 use futures::future::join_all;
 use hypertide_proto::wire::meta::RaftVote;
-use openraft::{BasicNode, RaftMetrics, ServerState};
+use openraft::{RaftMetrics, ServerState};
 
 use super::{
     network::Peers,
-    types::{LogId, Vote},
+    types::{LogId, TypeConfig, Vote},
 };
 
 /// The greatest index that a node's log has had since the node started. It rises before an entry is written.
@@ -51,7 +51,7 @@ impl QuorumRead {
     /// Prepares a read; `turn` chooses among the other voters. `None` if this node has entries to apply, is no voter, or if the
     /// voters or the leader are changing.
     pub(super) fn new(
-        metrics: &RaftMetrics<u64, BasicNode>,
+        metrics: &RaftMetrics<TypeConfig>,
         own_end: &LogEnd,
         turn: usize,
     ) -> Option<Self> {
@@ -75,7 +75,7 @@ impl QuorumRead {
 
     /// Returns the applied index if this node is the only voter, and so needs no witness.
     pub(super) fn confirm_alone(
-        metrics: &RaftMetrics<u64, BasicNode>,
+        metrics: &RaftMetrics<TypeConfig>,
         own_end: &LogEnd,
     ) -> Option<u64> {
         let is_alone = metrics.membership_config.membership().voter_ids().eq([metrics.id]);
@@ -118,27 +118,28 @@ impl PairRead {
 mod tests {
     use std::collections::BTreeMap;
 
-    use openraft::{CommittedLeaderId, LogId, Membership, StoredMembership};
+    use openraft::{BasicNode, Membership, StoredMembership};
 
     use super::*;
+    use crate::raft::types::log_id;
 
     /// Returns the metrics of node 1, a follower that has applied its whole log, which ends at 7.
-    fn calm(configs: &[&[u64]]) -> RaftMetrics<u64, BasicNode> {
+    fn calm(configs: &[&[u64]]) -> RaftMetrics<TypeConfig> {
         let configs: Vec<BTreeSet<u64>> =
             configs.iter().map(|voters| voters.iter().copied().collect()).collect();
         let nodes: BTreeMap<_, _> = (1..=5).map(|id| (id, BasicNode::new(id))).collect();
-        let membership = StoredMembership::new(None, Membership::new(configs, nodes));
+        let membership = StoredMembership::new(None, Membership::new(configs, nodes).unwrap());
         RaftMetrics {
             state: ServerState::Follower,
             current_leader: Some(2),
             last_log_index: Some(7),
-            last_applied: Some(LogId::new(CommittedLeaderId::new(1, 2), 7)),
+            last_applied: Some(log_id(1, 2, 7)),
             membership_config: Arc::new(membership),
             ..RaftMetrics::new_initial(1)
         }
     }
 
-    fn witnesses(metrics: &RaftMetrics<u64, BasicNode>, end: u64, turn: usize) -> Option<Vec<u64>> {
+    fn witnesses(metrics: &RaftMetrics<TypeConfig>, end: u64, turn: usize) -> Option<Vec<u64>> {
         let own_end = LogEnd::default();
         own_end.raise_to(end);
         let read = QuorumRead::new(metrics, &own_end, turn)?;
@@ -163,7 +164,7 @@ mod tests {
     fn a_pair_reads_only_as_a_majority_with_the_vote_of_the_leader() {
         let read = PairRead { leader: 1, follower: 2, vote: RaftVote { term: 4, node: 1 } };
         let own = Vote::new_committed(4, 1);
-        let entry = |term| LogId::new(CommittedLeaderId::new(term, 1), 7);
+        let entry = |term| log_id(term, 1, 7);
         let three = [BTreeSet::from([1, 2, 3])];
         assert!(read.confirms(&own, entry(4), &three));
         assert!(!read.confirms(&own, entry(3), &three), "no commit in this term");

@@ -3,7 +3,7 @@
 //! A node that receives a command, a field or a cluster version that its program does not know stops. It has stored
 //! nothing of the message then, so a newer program can continue in its directory.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use hypertide_proto::{
@@ -15,7 +15,7 @@ use hypertide_proto::{
         meta::{RaftReply, RaftRequest, raft_server::Raft as RaftRpc},
     },
 };
-use openraft::{EntryPayload, Snapshot, raft::AppendEntriesRequest};
+use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::AsyncWriteExt,
@@ -25,9 +25,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     group::Group,
-    network::SnapshotHead,
+    messages::{AppendAnswer, SnapshotHead},
     snapshot::{Incoming, SnapshotFile},
-    types::TypeConfig,
+    types::{Snapshot, TypeConfig},
 };
 use crate::encoding::{decode, encode, is_from_newer_program};
 
@@ -149,6 +149,13 @@ fn reply<T: Serialize>(result: &T) -> Result<Response<RaftReply>, Status> {
     Ok(Response::new(RaftReply { body: body.into() }))
 }
 
+/// Replies with the answer of openraft, which fails only once it has stopped. Older programs expect a `Result` in the body.
+fn answer<T: Serialize>(
+    result: Result<T, impl fmt::Display>,
+) -> Result<Response<RaftReply>, Status> {
+    reply(&Ok::<T, ()>(result.map_err(|error| RpcError::new(Code::Unavailable, error))?))
+}
+
 #[tonic::async_trait]
 impl RaftRpc for RaftService {
     async fn append(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
@@ -164,13 +171,13 @@ impl RaftRpc for RaftService {
             self.require_version(&group, version)?;
             group.prepare_directory(version).await?;
         }
-        reply(&group.raft().append_entries(append).await)
+        answer(group.raft().append_entries(append).await.map(AppendAnswer::from))
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let message = request.into_inner();
         let group = self.accept(&message)?;
-        reply(&group.raft().vote(self.read(&message.body)?).await)
+        answer(group.raft().vote(self.read(&message.body)?).await)
     }
 
     async fn log_end(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
@@ -195,7 +202,7 @@ impl RaftRpc for RaftService {
         let group = self.accept(&first)?;
         let head: SnapshotHead = self.read(&first.body)?;
         let file = self.receive(&group, &head, &mut stream).await?;
-        let snapshot = Snapshot::<TypeConfig> { meta: head.meta, snapshot: Box::new(file) };
-        reply(&group.raft().install_full_snapshot(head.vote, snapshot).await)
+        let snapshot = Snapshot { meta: head.meta.into(), snapshot: file };
+        answer(group.raft().install_full_snapshot(head.vote, snapshot).await)
     }
 }

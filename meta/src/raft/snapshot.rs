@@ -4,7 +4,7 @@
 //! snap-<term>-<index>.snap
 //! head   magic 8 | format u32 | meta bytes u32 | rows u64 | body bytes u64 | xxh3-128 of meta and body 16 | xxh3-64 of
 //!        the head before it 8; numbers are little-endian
-//! meta   openraft's metadata, MessagePack
+//! meta   last log id, membership and name, MessagePack
 //! body   per row: key bytes u32 | value bytes u32 | key | value, in order of the keys
 //! ```
 //!
@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::{
     files::{create_private, damaged, sync_dir},
+    messages::NamedMeta,
     types::SnapshotMeta,
 };
 use crate::{
@@ -208,7 +209,7 @@ fn temporary_path(dir: &Path) -> PathBuf {
 
 /// Returns the file name of a snapshot without its extension.
 fn stem(meta: &SnapshotMeta) -> String {
-    format!("snap-{}", meta.snapshot_id)
+    format!("snap-{}", NamedMeta::from(meta).snapshot_id)
 }
 
 /// Writer that hashes what it writes.
@@ -230,7 +231,7 @@ fn write_snapshot(path: &Path, meta: &SnapshotMeta, catalog: &Catalog) -> io::Re
     let mut out =
         Hashed { inner: BufWriter::new(create_private(path)?), hash: Xxh3::new(), bytes: 0 };
     out.inner.write_all(&[0; HEAD_BYTES])?;
-    let meta = encode(meta)?;
+    let meta = encode(&NamedMeta::from(meta))?;
     out.put(&meta)?;
     let mut rows = 0u64;
     for (key, value) in catalog.rows() {
@@ -350,18 +351,16 @@ fn read_meta(path: &Path) -> io::Result<(SnapshotMeta, SnapshotFile)> {
 #[cfg(test)]
 mod tests {
     use hypertide_proto::{ids::Csn, schema::TableSchema};
-    use openraft::{CommittedLeaderId, LogId};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::catalog::{Changes, Command};
+    use crate::{
+        catalog::{Changes, Command},
+        raft::types::log_id,
+    };
 
     fn meta(index: u64) -> SnapshotMeta {
-        SnapshotMeta {
-            last_log_id: Some(LogId::new(CommittedLeaderId::new(1, 1), index)),
-            snapshot_id: format!("1-{index}"),
-            ..SnapshotMeta::default()
-        }
+        SnapshotMeta { last_log_id: Some(log_id(1, 1, index)), ..SnapshotMeta::default() }
     }
 
     fn catalog(tables: u64) -> Catalog {

@@ -7,9 +7,11 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 
-use super::types::TypeConfig;
+use super::types::Raft;
 use crate::node::Image;
 
 /// Free disk space below which the log is purged without regard to the archive, in bytes.
@@ -26,15 +28,15 @@ pub(crate) fn entries_between_passes(least: u64, chunks: usize) -> u64 {
 
 /// Background task: requests raft snapshots and purges, until Raft stops.
 pub(super) async fn keep_taking(
-    raft: openraft::Raft<TypeConfig>,
+    raft: Raft,
     images: watch::Receiver<Arc<Image>>,
     dir: PathBuf,
     tuning: crate::Tuning,
 ) {
-    let metrics = raft.data_metrics();
-    while metrics.has_changed().is_ok() {
+    let mut metrics = raft.data_metrics();
+    while metrics.changed().now_or_never().is_none_or(|open| open.is_ok()) {
         let (taken, purged) = {
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             (now.snapshot.map_or(0, |id| id.index), now.purged.map_or(0, |id| id.index))
         };
         let image = Arc::clone(&images.borrow());

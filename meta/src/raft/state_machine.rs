@@ -3,15 +3,16 @@
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
+use futures::{Stream, TryStreamExt as _};
 use hypertide_proto::ids::Csn;
 use openraft::{
-    EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot,
-    storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -19,9 +20,9 @@ use super::{
     catalog_file::{Applied, CatalogFile},
     disk_watchdog::DiskWatchdog,
     failed_disk,
-    snapshot::{Incoming, SnapshotFile, Snapshots},
+    snapshot::{SnapshotFile, Snapshots},
     types::{
-        Entry, LogId, Membership, Proposal, SnapshotMeta, StorageError, TypeConfig, committed_parts,
+        Entry, LogId, Membership, Proposal, Snapshot, SnapshotMeta, TypeConfig, committed_parts,
     },
 };
 use crate::{
@@ -67,7 +68,6 @@ struct Store {
 /// Implementation of openraft's state machine trait.
 #[derive(Debug)]
 pub(super) struct StateMachine {
-    dir: PathBuf,
     store: Arc<Store>,
     images: watch::Sender<Arc<Image>>,
     disk: Arc<DiskWatchdog>,
@@ -109,7 +109,7 @@ impl StateMachine {
         failed_disk::clear(dir)?;
         images.send_replace(store.machine().image());
         let store = Arc::new(store);
-        Ok(Self { dir: dir.to_owned(), store, images, disk, checkpoint: None })
+        Ok(Self { store, images, disk, checkpoint: None })
     }
 
     /// Returns a function that tells whether the catalog is still in use. openraft may hold it a little longer than its
@@ -251,24 +251,20 @@ pub(crate) fn apply_proposal(
         .collect()
 }
 
-fn failed(subject: ErrorSubject<u64>, verb: ErrorVerb) -> impl FnOnce(io::Error) -> StorageError {
-    move |error| StorageError::from_io_error(subject, verb, error)
-}
-
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let machine = self.store.machine();
         Ok((machine.applied.last, machine.applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Vec<Answer>>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let (entries, responders): (Vec<Entry>, Vec<_>) = entries.try_collect().await?;
         let is_small = committed_parts(&entries).is_some_and(|parts| parts <= INLINE_PARTS_MAX);
         let store = Arc::clone(&self.store);
         let work = move || {
@@ -282,12 +278,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         } else {
             tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
         };
-        let failed = || failed(ErrorSubject::StateMachine, ErrorVerb::Write);
-        let (answers, image) = applied.map_err(failed())?;
-        self.checkpoint().await.map_err(failed())?;
+        let (answers, image) = applied?;
+        self.checkpoint().await?;
         // Publish the image before the answers are sent: a caller with an answer may rely on the image of this node.
         self.images.send_replace(image);
-        Ok(answers)
+        for (responder, answers) in responders.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(answers);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -299,16 +299,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let made = Incoming::create(&self.dir).and_then(|(incoming, _)| incoming.open());
-        made.map(Box::new).map_err(failed(ErrorSubject::Snapshot(None), ErrorVerb::Write))
-    }
-
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
         let (meta, store) = (meta.clone(), Arc::clone(&self.store));
         let installing = tokio::task::spawn_blocking(move || {
             let written = store.snapshots.adopt(&snapshot)?;
@@ -316,15 +311,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             store.install(&meta, &file)?;
             Ok(store.machine().image())
         });
-        let installed = installing.await.map_err(io::Error::other).flatten();
-        let image = installed.map_err(failed(ErrorSubject::Snapshot(None), ErrorVerb::Write))?;
+        let image = installing.await.map_err(io::Error::other).flatten()?;
         self.images.send_replace(image);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let current = self.store.snapshots.current();
-        Ok(current.map(|(meta, file)| Snapshot { meta, snapshot: Box::new(file) }))
+        Ok(current.map(|(meta, file)| Snapshot { meta, snapshot: file }))
     }
 }
 
@@ -339,12 +333,7 @@ pub(super) struct Builder {
 impl Builder {
     fn build(self) -> io::Result<(SnapshotMeta, SnapshotFile)> {
         let Applied { last, membership } = self.applied;
-        let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
-        let meta = SnapshotMeta {
-            last_log_id: last,
-            last_membership: membership,
-            snapshot_id: format!("{term}-{index}"),
-        };
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         let written = self.store.snapshots.write(&meta, &self.catalog)?;
         // openraft purges the log up to the published snapshot, so everything in it must be durable in the catalog's
         // file first.
@@ -354,11 +343,12 @@ impl Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let builder = self.clone();
         let built = tokio::task::spawn_blocking(move || builder.build()).await;
-        let built = built.map_err(io::Error::other).flatten();
-        let (meta, file) = built.map_err(failed(ErrorSubject::Snapshot(None), ErrorVerb::Write))?;
-        Ok(Snapshot { meta, snapshot: Box::new(file) })
+        let (meta, file) = built??;
+        Ok(Snapshot { meta, snapshot: file })
     }
 }

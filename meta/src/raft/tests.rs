@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use openraft::{
-    CommittedLeaderId, EntryPayload,
-    testing::{StoreBuilder, Suite},
+    EntryPayload, StorageError,
+    testing::log::{StoreBuilder, Suite},
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use super::{
     log_file::LogFile,
     log_store::{LogStore, Write, Writer},
     state_machine::StateMachine,
-    types::{Entry, LogId, StorageError, TypeConfig, Vote},
+    types::{Entry, LogId, TypeConfig, Vote, log_id},
 };
 use crate::{catalog::Catalog, encoding::encode, node::Image};
 
@@ -27,7 +27,7 @@ use crate::{catalog::Catalog, encoding::encode, node::Image};
 struct Builder(ClusterVersion);
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().expect("a temporary directory");
         let log = LogStore::open(dir.path(), AccessId(1), ClusterVersion::CURRENT)
             .expect("an empty directory opens");
@@ -40,9 +40,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     }
 }
 
-#[test]
-fn openrafts_suite_passes() {
-    Suite::test_all(Builder(ClusterVersion::UNVERSIONED)).expect("the suite passes");
+#[tokio::test]
+async fn openrafts_suite_passes() {
+    Suite::test_all(Builder(ClusterVersion::UNVERSIONED)).await.expect("the suite passes");
 }
 
 /// The expected content of the log.
@@ -54,7 +54,7 @@ struct Held {
 }
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    log_id(term, 1, index)
 }
 
 impl Held {
@@ -161,7 +161,10 @@ async fn a_half_installed_snapshot_is_installed_when_the_node_starts() {
     let (ahead, behind) = (TempDir::new().expect("made"), TempDir::new().expect("made"));
     let mut machine = StateMachine::open(ahead.path(), image()).expect("empty");
     let blank = |index| Entry { log_id: id(1, index), payload: EntryPayload::Blank };
-    machine.apply((0..9).map(blank)).await.expect("applied");
+    machine
+        .apply(futures::stream::iter((0..9).map(|index| Ok((blank(index), None)))))
+        .await
+        .expect("applied");
     machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
 
     drop(StateMachine::open(behind.path(), image()).expect("empty"));

@@ -1,15 +1,12 @@
 //! Type parameters for openraft.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::fmt;
 
 use hypertide_proto::version::ClusterVersion;
-use openraft::{BasicNode, EntryPayload, declare_raft_types};
+use openraft::{BasicNode, EntryPayload, declare_raft_types, type_config::alias};
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::SnapshotFile;
+use super::{snapshot::SnapshotFile, state_machine::StateMachine};
 use crate::{
     catalog::{Command, LeaderTime},
     node::Answer,
@@ -22,15 +19,21 @@ declare_raft_types!(
         R = Vec<Answer>,
         NodeId = u64,
         Node = BasicNode,
-        SnapshotData = SnapshotFile,
 );
 
-pub(super) type Entry = openraft::Entry<TypeConfig>;
-pub(super) type LogId = openraft::LogId<u64>;
-pub(super) type Vote = openraft::Vote<u64>;
-pub(super) type Membership = openraft::StoredMembership<u64, BasicNode>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, BasicNode>;
-pub(super) type StorageError = openraft::StorageError<u64>;
+pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(super) type Entry = alias::EntryOf<TypeConfig>;
+pub(super) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(super) type LogId = alias::LogIdOf<TypeConfig>;
+pub(super) type Vote = alias::VoteOf<TypeConfig>;
+pub(super) type Membership = alias::StoredMembershipOf<TypeConfig>;
+pub(super) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;
+pub(super) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+
+/// Returns the id of an entry that node `leader` appended in a term.
+pub(super) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: leader }, index)
+}
 
 /// The commands in one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,9 +46,12 @@ pub(crate) struct Proposal {
     pub(crate) log_ms: Option<u64>,
     /// The commands in the order of application. The n-th command has the n-th CSN of the entry.
     pub(crate) commands: Vec<Command>,
-    /// Set when this process appends the proposal to its log. Not part of the log.
-    #[serde(skip)]
-    pub(crate) appended: Appended,
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands at {} ms", self.commands.len(), self.time_ms)
+    }
 }
 
 impl Proposal {
@@ -77,25 +83,3 @@ pub(super) fn committed_parts(entries: &[Entry]) -> Option<usize> {
     };
     entries.iter().map(of_entry).sum()
 }
-
-/// Flag that the log sets for the proposer, who holds another clone. All flags are equal, so that equal proposals are.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Appended(Arc<AtomicBool>);
-
-impl Appended {
-    pub(super) fn set(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-}
-
-impl PartialEq for Appended {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Appended {}

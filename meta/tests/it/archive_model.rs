@@ -16,7 +16,7 @@ use hypertide_meta::catalog::{
     CommitPart, CommitRecord, Held, Moment,
 };
 use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, DiskId, TableId, TxnId};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use self::{leader::LeaderStep, objects::Objects};
 use crate::model_catalog::ModelCatalog;

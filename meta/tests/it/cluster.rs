@@ -280,10 +280,12 @@ async fn a_proposal_that_another_leader_replaced_has_an_unknown_outcome() {
 /// The first message of a snapshot transfer, as other nodes encode it.
 #[derive(serde::Serialize)]
 struct SnapshotHead {
-    vote: openraft::Vote<u64>,
-    meta: openraft::SnapshotMeta<u64, openraft::BasicNode>,
+    vote: openraft::Vote<LeaderId>,
+    meta: openraft::SnapshotMeta<LeaderId, openraft::Membership<u64, openraft::BasicNode>>,
     bytes: u64,
 }
+
+type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_raft_snapshot_that_is_not_installed_leaves_no_file() {

@@ -157,7 +157,7 @@ impl ModelState {
                     return false;
                 }
                 self.checked =
-                    Some(self.catalog.csn).filter(|_| self.obeys(OmittedRule::RecordNamesCheck));
+                    self.obeys(OmittedRule::RecordNamesCheck).then_some(self.catalog.csn);
                 if is_cached || self.has_parent_row { WriterStep::Commit } else { WriterStep::Done }
             }
             WriterStep::Commit => {

@@ -1,4 +1,4 @@
-//! A leader that starts again before an election, and leads on in its old term.
+//! A leader that starts again before an election, with a stored commit index that lacks entries.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,13 @@ use crate::harness::{Cluster, fast, soon, table_command, until};
 
 type RaftAnswer = Result<Response<RaftReply>, Status>;
 
-/// A follower that confirms the leadership, but no entry.
+/// A follower that grants its vote and confirms the leadership, but no entry.
 struct StalledFollower;
+
+fn reply(answer: &Value) -> Response<RaftReply> {
+    let body = rmp_serde::to_vec_named(&json!({"Ok": answer})).expect("it is plain");
+    Response::new(RaftReply { body: body.into() })
+}
 
 #[tonic::async_trait]
 impl Raft for StalledFollower {
@@ -31,12 +36,12 @@ impl Raft for StalledFollower {
         }) {
             return Err(Status::unavailable("stalled"));
         }
-        let body = rmp_serde::to_vec_named(&json!({"Ok": "Success"})).expect("it is plain");
-        Ok(Response::new(RaftReply { body: body.into() }))
+        Ok(reply(&json!("Success")))
     }
 
-    async fn vote(&self, _: Request<RaftRequest>) -> RaftAnswer {
-        Err(Status::unavailable("stalled"))
+    async fn vote(&self, request: Request<RaftRequest>) -> RaftAnswer {
+        let asked: Value = rmp_serde::from_slice(&request.get_ref().body).expect("it is a request");
+        Ok(reply(&json!({"vote": asked.get("vote"), "vote_granted": true, "last_log_id": null})))
     }
 
     async fn log_end(&self, _: Request<RaftRequest>) -> RaftAnswer {

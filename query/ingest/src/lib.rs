@@ -16,5 +16,7 @@ pub mod samples;
 #[cfg(test)]
 mod tests;
 
+use workspace_features as _;
+
 pub use limits::IngestLimits;
 pub use refusals::{BodyError, RefusedPoints};

@@ -142,7 +142,7 @@ impl RowProgram {
     /// Returns true if the program has recently needed a plan, and then counts this execution as skipped.
     pub fn skip_run(&self) -> bool {
         self.runs_to_skip
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
             .is_ok()
     }
 

@@ -18,6 +18,8 @@ mod selection;
 mod syntax;
 mod time;
 
+use workspace_features as _;
+
 pub use answer::{QueryAnswer, format_value};
 pub use histogram::{HistogramParts, NativeHistogram};
 pub use kernel::{SeriesProgram, StepPartial};

@@ -1,5 +1,5 @@
 # From the root of the repository: docker build -f scripts/package/container/Dockerfile -t hypertide .
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/source/target --mount=type=cache,target=/usr/local/cargo/registry \

@@ -132,10 +132,10 @@ impl Rows {
         }
         let time = TimestampMicrosecondArray::from(time).with_timezone("UTC");
         let mut columns: Vec<ArrayRef> = vec![Arc::new(time)];
-        for tag in 0..TAGS {
+        columns.extend((0..TAGS).map(|tag| {
             let texts = hosts.iter().map(|host: &usize| &self.hosts[*host].tags[tag]);
-            columns.push(Arc::new(StringArray::from_iter_values(texts)));
-        }
+            Arc::new(StringArray::from_iter_values(texts)) as ArrayRef
+        }));
         columns.extend(metrics.map(|metric| Arc::new(Float64Array::from(metric)) as ArrayRef));
         RecordBatch::try_new(schema(), columns).expect("the columns fit")
     }

@@ -83,7 +83,7 @@ impl Disk for FileDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
-        Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+        Ok(Box::new(FileBackend::new(file)))
     }
 
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
@@ -184,11 +184,16 @@ impl Health {
         }
     }
 
-    fn note<T>(&self, result: io::Result<T>, ailment: fn(&io::Error) -> Ailment) -> io::Result<T> {
-        if let Err(error) = &result {
-            self.0.fetch_max(ailment(error) as u8, Ordering::AcqRel);
-        }
-        result
+    fn note<T>(
+        &self,
+        result: Result<T, BackendError>,
+        ailment: fn(&io::Error) -> Ailment,
+    ) -> Result<T, BackendError> {
+        result.map_err(|error| {
+            let error = io::Error::from(error);
+            self.0.fetch_max(ailment(&error) as u8, Ordering::AcqRel);
+            error.into()
+        })
     }
 }
 
@@ -401,11 +406,11 @@ fn overlay(out: &mut [u8], offset: u64, (written_at, data): &(u64, Vec<u8>)) {
 }
 
 impl StorageBackend for Watched {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.health.note(self.inner.len(), of_read)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.health.note(self.inner.read(offset, out), of_read)?;
         for write in self.kept_writes().iter().flat_map(|kept| kept.iter()) {
             overlay(out, offset, write);
@@ -413,21 +418,21 @@ impl StorageBackend for Watched {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if self.kept_writes.is_some() {
-            return Err(io::ErrorKind::Unsupported.into());
+            return Err(io::Error::from(io::ErrorKind::Unsupported).into());
         }
         self.health.note(self.inner.set_len(len), of_write)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.kept_writes.is_some() {
             return Ok(());
         }
         self.health.note(self.inner.sync_data(), of_sync)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if let Some(mut kept) = self.kept_writes() {
             kept.push((offset, data.to_vec()));
             return Ok(());
@@ -435,7 +440,7 @@ impl StorageBackend for Watched {
         self.health.note(self.inner.write(offset, data), of_write)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 

@@ -525,7 +525,8 @@ impl ChunkFile {
     fn header_of(&self, segment: &Segment) -> Result<Vec<u8>, Error> {
         let (id, key) = (segment.key().segment, segment.key().segment.to_be_bytes());
         let header = self.handle.read(|txn| {
-            let row = txn.open_table(tables::SEGMENTS)?.get(key.as_slice())?;
+            let table = txn.open_table(tables::SEGMENTS)?;
+            let row = table.get(key.as_slice())?;
             Ok(row.and_then(|row| tables::unframe(&key, row.value()).map(<[u8]>::to_vec)))
         })?;
         let what = || format!("segment {id}: its header is missing or corrupt");

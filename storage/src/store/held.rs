@@ -35,7 +35,7 @@ impl Held {
     /// in use yet.
     pub(crate) fn compact(&mut self) -> Result<(), redb::Error> {
         let Some(database) = &mut self.database else { return Ok(()) };
-        while database.compact()? {}
+        while database.compact(redb::CompactionMode::Balanced)? {}
         Ok(())
     }
 

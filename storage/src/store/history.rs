@@ -140,14 +140,14 @@ pub(crate) fn read(
 ) -> Result<Option<History>, redb::Error> {
     // The last table row that starts at or before `from` either contains `from` or ends exactly there.
     let key = from.0.to_be_bytes();
-    let before = table.range::<&[u8]>((Unbounded, Included(key.as_slice())))?.next_back();
+    let before = table.range((Unbounded, Included(key.as_slice())))?.next_back();
     let before = before.transpose()?.map(|(key, _)| key.value().to_vec());
     let range = match &before {
         Some(key) => (Included(key.as_slice()), Unbounded),
         None => (Excluded(key.as_slice()), Unbounded),
     };
     let mut history: Option<History> = None;
-    for row in table.range::<&[u8]>(range)? {
+    for row in table.range(range)? {
         let (key, value) = row?;
         let Some(row) = tables::unpack::<HistoryRow>(key.value(), value.value()) else {
             return Ok(None);

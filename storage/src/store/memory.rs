@@ -59,7 +59,7 @@ impl Memory {
                 let fits = |used: usize| {
                     (used == 0 || used.saturating_add(bytes) <= self.limit).then(|| used + bytes)
                 };
-                if self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok() {
+                if self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok() {
                     return;
                 }
                 let _waiter = Waiter::of(self);
@@ -104,7 +104,7 @@ impl Memory {
             _ => (used == 0).then_some(least),
         };
         let take = |used: usize| fitting(used).map(|bytes| used + bytes);
-        let before = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        let before = self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         fitting(before)
     }
 

@@ -390,7 +390,7 @@ fn change_row(path: &Path, table: tables::Definition, key: &[u8], change: impl F
     let database = redb::Database::open(path).expect("it opens");
     let mut body = {
         let txn = database.begin_read().expect("it reads");
-        let row = txn.open_table(table).expect("it is there").get(key).expect("it reads");
+        let row = txn.open_table(table).expect("it is there").get_owned(key).expect("it reads");
         tables::unframe(key, row.expect("it is there").value()).expect("it is whole").to_vec()
     };
     change(&mut body);

@@ -13,7 +13,7 @@ use hypertide_proto::{
     time::TimeRange,
 };
 use hypertide_storage::{ChunkStore, RowsSince, Scan, ScanRequest, batch};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::support::{Gone, commit, config, delete, part_of, request, txn};
 

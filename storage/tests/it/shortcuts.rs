@@ -16,7 +16,7 @@ use hypertide_storage::{
     ChunkStore, CompressionSpec, Error, IndexKey, IndexLookup, Latest, LatestBy, RowsSince, Scan,
     ScanRequest, ScanShortcuts, ScanStats, StoreConfig, Top, batch,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::support::{Gone, commit, config, delete, part_of, request, txn};
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 
 use super::answer::statements;
 

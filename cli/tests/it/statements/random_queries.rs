@@ -3,7 +3,7 @@
 //! One is a cluster of three data nodes. The other is the PostgreSQL server whose connection string is in
 //! `HYPERTIDE_COMPARE_WITH`; without it, the same cluster with push-down, zone maps and the plan cache turned off.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_postgres::Client;
 
 use super::{

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use hypertide_client::locate::Target;
-use rand::Rng;
+use rand::RngExt as _;
 use tokio_postgres::Client;
 
 use super::{

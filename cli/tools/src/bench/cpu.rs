@@ -1,7 +1,7 @@
 //! Generated rows: the CPU metrics of hosts, as random walks between 0 and 100. The same seed gives the same rows.
 
 use chrono::{DateTime, TimeDelta, Utc};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// Tags of a host, all of type text; the host name is first.
 pub(crate) const TAGS: [&str; 10] = [
@@ -110,7 +110,7 @@ pub(crate) struct Row<'a> {
 }
 
 /// Generator of all rows in time order.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Generator {
     rng: StdRng,
     hosts: Vec<Host>,

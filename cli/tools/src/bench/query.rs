@@ -11,7 +11,7 @@ use hypertide_client::{
     format::{Format, Listing},
     locate::Target,
 };
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::index};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::index};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};

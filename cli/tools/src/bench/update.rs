@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context;
 use hypertide_client::locate::Target;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 use tokio::task::JoinSet;
 use tokio_postgres::Client;
 
@@ -123,7 +123,7 @@ async fn update_until(
         let (client, rows) = (Arc::clone(client), args.rows);
         let sql = format!("UPDATE {} SET n = n + 1, seen = now() WHERE id = ", args.table);
         tasks.spawn(async move {
-            let (mut updates, mut rng) = (Updates::default(), StdRng::from_os_rng());
+            let (mut updates, mut rng) = (Updates::default(), rand::make_rng::<StdRng>());
             while Instant::now() < end {
                 let statement = format!("{sql}{}", rng.random_range(1..=rows));
                 let start = Instant::now();

@@ -2,9 +2,7 @@
 //!
 //! openraft sends such a *notice* after every commit, which doubles the messages. A notice waits only during a run of
 //! transactions, and only for a follower whose sessions have neither proposed nor read lately.
-//!
-//! openraft takes a postponed notice for answered. That confirms nothing but the entries which the follower has just
-//! acknowledged. A read barrier is never confirmed this way: it uses new clients, which have sent no entries.
+//! Heartbeats, which confirm read barriers, have streams of their own and never wait.
 
 use std::{
     collections::BTreeMap,
@@ -12,13 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::{StreamExt as _, stream::FusedStream};
 use hypertide_proto::ids::AccessId;
 use openraft::raft::AppendEntriesRequest;
 
 use crate::raft::types::{LogId, TypeConfig, committed_parts};
 
 /// Delay of a notice, and the longest pause within a run.
-pub(super) const NOTICE_DELAY: Duration = Duration::from_millis(15);
+const NOTICE_DELAY: Duration = Duration::from_millis(15);
 /// Time after a follower's last request during which it receives notices at once.
 const WAITING_PERIOD: Duration = Duration::from_secs(1);
 
@@ -60,12 +59,25 @@ impl AppendRun {
         }
     }
 
-    /// Returns true if the message is a notice that another append is likely to follow.
-    pub(super) fn may_postpone(
+    /// Returns the next message to send. A notice that may wait gives way to a message that arrives meanwhile, which has the same
+    /// commit position or a later one.
+    pub(super) async fn next_message(
         self,
-        message: &AppendEntriesRequest<TypeConfig>,
-        now: Instant,
-    ) -> bool {
+        input: &mut (impl FusedStream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),
+        needs_notice: impl Fn() -> bool,
+    ) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let mut message = input.next().await?;
+        while self.may_postpone(&message, Instant::now())
+            && !needs_notice()
+            && let Ok(Some(next)) = tokio::time::timeout(NOTICE_DELAY, input.next()).await
+        {
+            message = next;
+        }
+        Some(message)
+    }
+
+    /// Returns true if the message is a notice that another append is likely to follow.
+    fn may_postpone(self, message: &AppendEntriesRequest<TypeConfig>, now: Instant) -> bool {
         self.has_several && message.entries.is_empty() && self.continues_with(message, now)
     }
 
@@ -76,16 +88,16 @@ impl AppendRun {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::{EntryPayload, type_config::alias::EntryPayloadOf};
 
     use super::*;
-    use crate::raft::types::{Appended, Entry, Proposal, Vote};
+    use crate::raft::types::{Entry, Proposal, Vote, log_id};
 
     fn message(
         after: u64,
-        payload: Option<EntryPayload<TypeConfig>>,
+        payload: Option<EntryPayloadOf<TypeConfig>>,
     ) -> AppendEntriesRequest<TypeConfig> {
-        let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+        let id = |index| log_id(1, 1, index);
         AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
             prev_log_id: Some(id(after)),
@@ -97,12 +109,7 @@ mod tests {
     }
 
     fn append(after: u64) -> AppendEntriesRequest<TypeConfig> {
-        let proposal = Proposal {
-            time_ms: 0,
-            log_ms: None,
-            commands: Vec::new(),
-            appended: Appended::default(),
-        };
+        let proposal = Proposal { time_ms: 0, log_ms: None, commands: Vec::new() };
         message(after, Some(EntryPayload::Normal(proposal)))
     }
 
@@ -110,7 +117,7 @@ mod tests {
     fn only_a_notice_within_a_run_of_acknowledged_appends_waits() {
         let now = Instant::now();
         let new = AppendRun::default();
-        assert!(!new.may_postpone(&message(1, None), now), "the client of a read barrier");
+        assert!(!new.may_postpone(&message(1, None), now), "the stream of a heartbeat");
         let single = new.after(&append(1), now);
         assert!(!single.may_postpone(&message(2, None), now));
         let run = single.after(&message(2, None), now).after(&append(2), now);
@@ -120,5 +127,19 @@ mod tests {
         assert!(!run.may_postpone(&message(3, None), now + NOTICE_DELAY), "a heartbeat");
         let ended = run.after(&message(3, Some(EntryPayload::Blank)), now);
         assert!(!ended.may_postpone(&message(4, None), now));
+    }
+
+    #[tokio::test]
+    async fn a_notice_is_left_out_only_if_a_message_follows_and_the_follower_can_wait() {
+        let later = Instant::now() + Duration::from_hours(1);
+        let run = AppendRun::default().after(&append(1), later).after(&append(2), later);
+        let entries_sent = async |messages: Vec<_>, needs_notice: bool| {
+            let mut input =
+                futures::stream::iter(messages).chain(futures::stream::pending()).fuse();
+            run.next_message(&mut input, || needs_notice).await.unwrap().entries.len()
+        };
+        assert_eq!(entries_sent(vec![message(3, None), append(3)], false).await, 1);
+        assert_eq!(entries_sent(vec![message(3, None), append(3)], true).await, 0);
+        assert_eq!(entries_sent(vec![message(3, None)], false).await, 0);
     }
 }

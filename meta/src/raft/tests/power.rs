@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 
 /// An operation on the file.
 #[derive(Clone, Debug)]
@@ -36,30 +36,31 @@ impl File {
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.bytes.lock().expect("no panic").len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let bytes = self.bytes.lock().expect("no panic");
         let end = offset as usize + out.len();
-        let from = bytes.get(offset as usize..end).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let from =
+            bytes.get(offset as usize..end).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(from);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.bytes.lock().expect("no panic").resize(len as usize, 0);
         self.note(Operation::Resize(len as usize));
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.note(Operation::Sync);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         apply(
             &mut self.bytes.lock().expect("no panic"),
             &Operation::Write(offset as usize, data.to_vec()),

@@ -35,9 +35,9 @@ fn extend(file: &LogFile, indexes: std::ops::Range<u64>) {
     }
 }
 
-#[test]
-fn openrafts_suite_passes() {
-    Suite::test_all(Builder(ClusterVersion::SMALL_WRITES)).expect("the suite passes");
+#[tokio::test]
+async fn openrafts_suite_passes() {
+    Suite::test_all(Builder(ClusterVersion::SMALL_WRITES)).await.expect("the suite passes");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{collections::HashSet, mem::discriminant};
 
 use hypertide_proto::ids::JobId;
 use rand::{
-    Rng, SeedableRng,
+    RngExt as _, SeedableRng,
     rngs::StdRng,
     seq::{IndexedRandom, IteratorRandom},
 };

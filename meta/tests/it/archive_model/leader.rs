@@ -2,7 +2,7 @@
 
 use hypertide_meta::catalog::{ArchiveReport, Chunk, Held, Layer, Moment};
 use hypertide_proto::ids::ChunkId;
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{
     Flaw, KEEP_MS, ModelCluster, World,

@@ -533,8 +533,8 @@ impl World {
     /// Removes the batches of aborted appends from all data nodes at once. Nothing waits for them, and keeping them
     /// longer could only hide a loss.
     fn forget_aborted(&mut self, catalog: &Catalog, setting: Setting) {
-        for number in 0..TXNS {
-            if setting.classes[number] == Class::Append && fate(catalog, number) == End::Aborted {
+        for (number, class) in setting.classes.iter().enumerate() {
+            if *class == Class::Append && fate(catalog, number) == End::Aborted {
                 let batches = self.disks.iter_mut().flat_map(|disk| &mut disk.batches);
                 batches.for_each(|held| *held &= !bit(number));
             }

@@ -194,6 +194,7 @@ pub(crate) fn table_factor(name: &str, alias: &str) -> TableFactor {
         partitions: Vec::new(),
         json_path: None,
         sample: None,
-        index_hints: Vec::new(),
+        index_directives: Vec::new(),
+        inheritance: None,
     }
 }

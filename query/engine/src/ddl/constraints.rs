@@ -24,7 +24,8 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
             };
             let columns = vec![fold(&definition.name)];
             let key = named_key(table, &keys, (name.as_ref(), primary), columns);
-            keys.push(Key { nulls_not_distinct: has_nulls_not_distinct(option), ..key });
+            let nulls_not_distinct = matches!(option, ColumnOption::Unique(key) if key.nulls_distinct == NullsDistinctOption::NotDistinct);
+            keys.push(Key { nulls_not_distinct, ..key });
         }
     }
     for constraint in create.constraints.iter().filter(|constraint| {
@@ -33,11 +34,6 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
         keys.push(key_of(table, &keys, constraint)?);
     }
     Ok(keys)
-}
-
-/// Returns true for UNIQUE NULLS NOT DISTINCT, which the parser passes as ENFORCED.
-pub(super) fn has_nulls_not_distinct(option: &ColumnOption) -> bool {
-    matches!(option, ColumnOption::Unique(key) if key.characteristics.is_some_and(|key| key.enforced == Some(true)))
 }
 
 /// Warns if a key of these columns or constraints is DEFERRABLE. It is enforced like any other.

@@ -16,7 +16,10 @@ pub(super) struct TimedCell {
 impl TimedCell {
     /// Reads a record of time and value; `None` if it or one of its fields is NULL.
     pub(super) fn of_record(record: Option<ArrayCell>) -> Result<Option<Self>, Error> {
-        let Some(ArrayCell { array, row }) = record else { return Ok(None) };
+        let Some(ArrayCell { array, row }) = record.filter(|own| own.array.is_valid(own.row))
+        else {
+            return Ok(None);
+        };
         let [time, value] = [0, 1].map(|at| ArrayCell::of(array.as_struct().column(at), row));
         time.zip(value)
             .map(|(time, value)| Ok(Self { time: time.to_integer()?, value }))

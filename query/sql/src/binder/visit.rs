@@ -207,7 +207,8 @@ impl Scalar {
     );
     operand_walker!(
         /// Calls `visit` for each direct operand, to change it.
-        each_operand_mut, mut
+        each_operand_mut,
+        mut
     );
 
     /// Calls `visit` for each column that the expression reads, also within subqueries.
@@ -287,7 +288,8 @@ impl Relation {
     );
     scalar_walker!(
         /// Calls `visit` for each expression of this relation, to change it.
-        each_scalar_mut, mut
+        each_scalar_mut,
+        mut
     );
     input_walker!(
         /// Calls `visit` for each input. The definition of a shared relation is none.
@@ -295,7 +297,8 @@ impl Relation {
     );
     input_walker!(
         /// Calls `visit` for each input, to change it.
-        each_input_mut, mut
+        each_input_mut,
+        mut
     );
 
     /// Calls `visit` for each column that the relation and its inputs read, also within subqueries.

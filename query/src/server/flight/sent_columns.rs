@@ -18,6 +18,7 @@ use datafusion::error::DataFusionError;
 use hypertide_sql::pg_types::{
     catalog::catalog,
     pg_type::PgType,
+    record::field_values,
     text_output::{TextColumn, TextStyle},
 };
 
@@ -118,7 +119,11 @@ fn sent_column(
             let record = column.as_struct();
             let columns = record.columns().iter().zip(fields).zip(sent);
             let columns = columns.map(|((column, field), sent)| {
-                sent_column(column, PgType::of_arrow_field(field), sent.data_type())
+                sent_column(
+                    &field_values(record, column)?,
+                    PgType::of_arrow_field(field),
+                    sent.data_type(),
+                )
             });
             let columns = columns.collect::<Result<_, _>>()?;
             Arc::new(StructArray::try_new(sent.clone(), columns, record.nulls().cloned())?)

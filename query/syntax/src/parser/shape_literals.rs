@@ -16,7 +16,7 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use sqlparser::{
     ast::{
         CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-        Statement as Ast, TypedString, UnaryOperator, Value, ValueWithSpan,
+        InTarget, Statement as Ast, TypedString, UnaryOperator, Value, ValueWithSpan,
     },
     tokenizer::{Location, Token},
 };
@@ -180,10 +180,10 @@ impl ShapeLiterals {
             let (at, literal) = self.all.iter().enumerate().find(|(_, own)| own.start == start)?;
             Some((Value::Placeholder(format!("${}", given + at + 1)), literal.list.as_ref()))
         };
-        if let Expr::InList { expr, list: items, negated } = expr {
+        if let Expr::In { expr, target: InTarget::List(items), negated, .. } = expr {
             let (parameter, list) = find(start_of(items)?)?;
-            let list = list?.items_with(items, Expr::value(parameter));
-            return Some(Expr::InList { expr: expr.clone(), list, negated: *negated });
+            let target = InTarget::List(list?.items_with(items, Expr::value(parameter)));
+            return Some(Expr::In { expr: expr.clone(), target, negated: *negated, global: false });
         }
         let span = literal_in(expr)?.span;
         let (parameter, None) = find(span.start)? else { return None };
@@ -296,9 +296,13 @@ fn literal_in(expr: &Expr) -> Option<&ValueWithSpan> {
 fn needs_literals(expr: &Expr) -> bool {
     match expr {
         // Each comparison gives a literal on the left a type of its own, but a parameter has only one.
-        Expr::Between { expr, .. } | Expr::InList { expr, .. } if may_lack_type(expr) => true,
+        Expr::Between { expr, .. } | Expr::In { expr, target: InTarget::List(_), .. }
+            if may_lack_type(expr) =>
+        {
+            true
+        }
         // The binder warns of an address in PostgreSQL's form.
-        Expr::InList { expr, list, .. } => {
+        Expr::In { expr, target: InTarget::List(list), .. } => {
             is_ctid(expr) && list.iter().any(|own| literal_in(own).is_some())
         }
         Expr::BinaryOp { left, right, .. } => [(left, right), (right, left)]

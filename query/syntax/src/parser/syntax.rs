@@ -34,18 +34,16 @@ use crate::Error;
 const RECURSION_MAX: usize = DEPTH_MAX + 3;
 /// PostgreSQL's syntax that sqlparser does not have: a word that is somewhere before it, if there must be one; its first
 /// words; and its name.
-const UNSUPPORTED: [(&str, &[&str], &str); 22] = [
+const UNSUPPORTED: [(&str, &[&str], &str); 20] = [
     ("alter", &["attach"], "ATTACH PARTITION"),
     ("alter", &["detach"], "DETACH PARTITION"),
     ("alter", &["drop", "expression"], "DROP EXPRESSION"),
     ("alter", &["drop", "identity"], "DROP IDENTITY"),
-    ("alter", &["inherit"], "INHERIT"),
     ("alter", &["set", "generated"], "SET GENERATED"),
     ("create", &["like"], "CREATE TABLE … LIKE"),
     ("current", &["of"], "WHERE CURRENT OF in this place"),
     ("create", &["of"], "a table of a composite type"),
     ("fetch", &["("], "an expression in FETCH WITH TIES"),
-    ("using", &["as"], "an alias after USING"),
     ("", &["["], "a subscript in this place"),
     ("", &["cycle"], "CYCLE"),
     ("", &["distinct"], "DISTINCT in this place"),

@@ -234,10 +234,10 @@ fn read_words(parser: &mut Parser<'_>, words: &[&str]) -> bool {
 pub(super) fn store_options(create: &mut CreateTable, options: Vec<NamedOption>) {
     let stored = options.into_iter().map(|(name, value)| match value {
         Some(text) => SqlOption::KeyValue {
-            key: Ident::new(name),
+            key: Ident::new(name).into(),
             value: Expr::value(Value::SingleQuotedString(text)),
         },
-        None => SqlOption::Ident(Ident::new(name)),
+        None => SqlOption::Ident(Ident::new(name).into()),
     });
     if create.table_options == CreateTableOptions::None {
         create.table_options = CreateTableOptions::With(stored.collect());
@@ -249,7 +249,7 @@ pub(super) fn store_options(create: &mut CreateTable, options: Vec<NamedOption>)
 pub fn options_of(create: &CreateTable) -> Vec<NamedOption> {
     let named = |option: &SqlOption| match option {
         SqlOption::KeyValue { key, value: Expr::Value(value) } => {
-            (key.value.clone(), value.value.clone().into_string())
+            (key.to_string(), value.value.clone().into_string())
         }
         other => (other.to_string(), None),
     };

@@ -17,6 +17,7 @@ pub mod nan;
 pub mod numeric;
 pub mod pg_type;
 pub mod range;
+pub mod record;
 pub mod stored_form;
 pub mod summary;
 pub mod text_input;

@@ -3,7 +3,7 @@
 use hypertide_proto::schema::ColumnType;
 use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, IntervalFields,
-    ObjectName, TimezoneInfo,
+    ObjectName, TimezoneInfo, TypeModifier,
 };
 
 use super::{
@@ -150,7 +150,7 @@ fn catalog_type(name: &str, shown: &str) -> Result<PgType, Error> {
 }
 
 /// Returns a type whose name the parser does not know, such as `oid`, `"char"` or `pg_catalog.int4`.
-fn custom_type(name: &ObjectName, modifiers: &[String]) -> Result<PgType, Error> {
+fn custom_type(name: &ObjectName, modifiers: &[TypeModifier]) -> Result<PgType, Error> {
     let parts = name.0.iter().filter_map(|part| part.as_ident());
     let parts: Vec<String> = parts
         .map(|part| match part.quote_style {
@@ -170,7 +170,11 @@ fn custom_type(name: &ObjectName, modifiers: &[String]) -> Result<PgType, Error>
     if modifiers.is_empty() {
         return Ok(pg_type);
     }
-    let number = |text: &String| {
+    let number = |modifier: &TypeModifier| {
+        let text = match modifier {
+            TypeModifier::Identifier(name) => &name.value,
+            TypeModifier::Number(text, _) | TypeModifier::String(text) => text,
+        };
         let message = format_args!("invalid input syntax for type integer: \"{text}\"");
         text.parse().map_err(|_| Error::of("22P02", message))
     };

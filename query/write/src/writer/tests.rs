@@ -64,7 +64,7 @@ impl CatalogWriter for Lossy {
         deadline: Instant,
     ) -> Result<(u64, Answer), MetaError> {
         let take = |lost: usize| lost.checked_sub(1);
-        if self.lost.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err() {
+        if self.lost.try_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err() {
             return self.inner.propose(command, deadline).await;
         }
         if self.applied {

@@ -59,7 +59,7 @@ impl ChunkFile {
         let number = u32::try_from(extent).unwrap_or(u32::MAX);
         let key = tables::extent_key(segment, number);
         let local = self.handle.read(|txn| {
-            let row = txn.open_table(tables::EXTENTS)?.get(key.as_slice())?;
+            let row = txn.open_table(tables::EXTENTS)?.get_owned(key.as_slice())?;
             Ok(row.map_or(RawExtent::Missing, |row| match tables::unframe(&key, row.value()) {
                 Some(bytes) => RawExtent::Whole(Bytes::copy_from_slice(bytes)),
                 None => RawExtent::Wrong(Bytes::copy_from_slice(tables::body_of(row.value()))),
@@ -77,9 +77,9 @@ impl ChunkFile {
         let key = segment.to_be_bytes();
         let cold = self.handle.read(|txn| match txn.open_table(tables::COLD) {
             Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-            table => {
-                Ok(table?.get(key.as_slice())?.and_then(|row| tables::unpack(&key, row.value())))
-            }
+            table => Ok(table?
+                .get_owned(key.as_slice())?
+                .and_then(|row| tables::unpack(&key, row.value()))),
         })?;
         let header = {
             let state = self.lock();

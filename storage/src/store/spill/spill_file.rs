@@ -88,7 +88,7 @@ impl SpillFiles {
 
     fn open_file(&self, id: u128) -> Result<Arc<SpillFile>, Error> {
         let backend = self.disk.open(&self.path(id)).map_err(|error| refusal("open", error))?;
-        let end = backend.len().map_err(|error| refusal("open", error))?.into();
+        let end = backend.len().map_err(|error| refusal("open", error.into()))?.into();
         let file = Arc::new(SpillFile {
             id,
             backend,
@@ -123,7 +123,7 @@ impl SpillFiles {
         let mut offset = file.end.fetch_add(total.next_multiple_of(PAGE_BYTES), Ordering::Relaxed);
         let mut written = Vec::with_capacity(payloads.len());
         for payload in payloads {
-            file.backend.write(offset, payload).map_err(|error| refusal("write", error))?;
+            file.backend.write(offset, payload).map_err(|error| refusal("write", error.into()))?;
             let bytes = payload.len() as u64;
             written.push(SpilledPayload { file: Arc::clone(&file), offset, bytes });
             offset += bytes;
@@ -185,7 +185,7 @@ impl SpillFile {
         let mut has_failed = lock(&self.sync_failed);
         let synced = match *has_failed {
             true => Err(io::Error::other("an earlier sync has failed")),
-            false => self.backend.sync_data(),
+            false => self.backend.sync_data().map_err(io::Error::from),
         };
         *has_failed = synced.is_err();
         synced.map_err(failed("sync a file of spilled parts"))

@@ -357,24 +357,24 @@ impl Disk for Stopping {
 }
 
 impl StorageBackend for StoppingFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.step()?;
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.step()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.step()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.step()?;
         self.file.write(offset, data)
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use hypertide_storage::Disk;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::Random;
 
@@ -374,7 +374,7 @@ impl Disk for Machine {
         let open = self.open(path)?;
         open.set_len(0)?;
         open.write(0, text.as_bytes())?;
-        open.sync_data()
+        Ok(open.sync_data()?)
     }
 
     fn forget_cached(&self, _: &Path) -> io::Result<()> {
@@ -403,26 +403,26 @@ struct Open {
 }
 
 impl StorageBackend for Open {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.machine.lock().now.files[self.file].len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.machine.lock();
         let unreadable = state.unreadable.as_ref().and_then(|path| state.now.names.get(path));
         if unreadable == Some(&self.file) {
-            return Err(io::Error::from_raw_os_error(nix::errno::Errno::EIO as i32));
+            return Err(io::Error::from_raw_os_error(nix::errno::Errno::EIO as i32).into());
         }
         let offset = offset as usize;
         let bytes = state.now.files[self.file].get(offset..offset + out.len());
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.machine.lock();
         match state.call(false) {
-            Some(failure) => Err(failure.error()),
+            Some(failure) => Err(failure.error().into()),
             None => {
                 state.done(Op::SetLen { file: self.file, len: len as usize });
                 Ok(())
@@ -430,7 +430,7 @@ impl StorageBackend for Open {
         }
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.machine.lock();
         if state.holds(self.file) {
             state.waiting += 1;
@@ -442,7 +442,7 @@ impl StorageBackend for Open {
             state.waiting -= 1;
         }
         match state.call(false) {
-            Some(failure) => Err(failure.error()),
+            Some(failure) => Err(failure.error().into()),
             None => {
                 state.done(Op::Sync { file: self.file });
                 Ok(())
@@ -450,16 +450,16 @@ impl StorageBackend for Open {
         }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.machine.lock();
         let (file, offset) = (self.file, offset as usize);
         match state.call(false) {
             Some(Failure::Short) => {
                 let data = Arc::new(data[..data.len() / 2].to_vec());
                 state.done(Op::Write { file, offset, data });
-                Err(Failure::Short.error())
+                Err(Failure::Short.error().into())
             }
-            Some(failure) => Err(failure.error()),
+            Some(failure) => Err(failure.error().into()),
             None => {
                 state.done(Op::Write { file, offset, data: Arc::new(data.to_vec()) });
                 Ok(())

@@ -8,7 +8,7 @@ use hypertide_sql::parser::{
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArguments, Query, Select, SelectItem, SetExpr,
+    Expr, Function, FunctionArg, FunctionArguments, InTarget, Query, Select, SelectItem, SetExpr,
     Statement as Ast, TableFactor, TableWithJoins, With,
 };
 
@@ -198,7 +198,7 @@ impl CallExtraction {
         change_expressions(within, |expr| match expr {
             Expr::Subquery(subquery)
             | Expr::Exists { subquery, .. }
-            | Expr::InSubquery { subquery, .. } => self.take_query(subquery),
+            | Expr::In { target: InTarget::Subquery(subquery), .. } => self.take_query(subquery),
             Expr::Function(Function { args: FunctionArguments::Subquery(subquery), .. })
                 if gives_elements(subquery)? =>
             {

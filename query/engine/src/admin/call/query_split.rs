@@ -14,8 +14,8 @@ use hypertide_sql::parser::{
     tree_walk::{SyntaxTree, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr,
-    Statement as Ast, TableFactor, TableWithJoins, Value, WildcardAdditionalOptions,
+    BinaryOperator, Expr, GroupByExpr, Ident, InTarget, OrderByKind, Query, Select, SelectItem,
+    SetExpr, Statement as Ast, TableFactor, TableWithJoins, Value, WildcardAdditionalOptions,
 };
 
 use super::{
@@ -233,7 +233,7 @@ fn reads_inner_query(expr: &Expr) -> bool {
             | Expr::CompoundIdentifier(_)
             | Expr::Subquery(_)
             | Expr::Exists { .. }
-            | Expr::InSubquery { .. }
+            | Expr::In { target: InTarget::Subquery(_), .. }
     )
 }
 

@@ -16,8 +16,8 @@ use hypertide_sql::{
 use hypertide_system_catalog::row_expression;
 use sqlparser::ast::{
     AlterTableOperation, CheckConstraint, ColumnDef, ColumnOption, ColumnOptionDef, Expr,
-    ForeignKeyConstraint, FunctionArguments, Ident, NullsDistinctOption, PrimaryKeyConstraint,
-    TableConstraint, UniqueConstraint,
+    ForeignKeyConstraint, FunctionArguments, Ident, PrimaryKeyConstraint, TableConstraint,
+    UniqueConstraint,
 };
 
 use super::{
@@ -28,7 +28,6 @@ use crate::{
     Session,
     ddl::{
         column_definition::{NewColumn, define_default, reads_generated},
-        constraints::has_nulls_not_distinct,
         new_constraints::newest_frame,
     },
     dml::{insert, row_rules},
@@ -206,11 +205,7 @@ fn constraint_of(column: &Ident, given: &ColumnOptionDef) -> Option<TableConstra
             TableConstraint::PrimaryKey(PrimaryKeyConstraint { name, columns, ..key })
         }
         ColumnOption::Unique(key) => {
-            let nulls_distinct = match has_nulls_not_distinct(&given.option) {
-                true => NullsDistinctOption::NotDistinct,
-                false => NullsDistinctOption::None,
-            };
-            TableConstraint::Unique(UniqueConstraint { name, columns, nulls_distinct, ..key })
+            TableConstraint::Unique(UniqueConstraint { name, columns, ..key })
         }
         ColumnOption::Check(check) => TableConstraint::Check(CheckConstraint { name, ..check }),
         ColumnOption::ForeignKey(key) => TableConstraint::ForeignKey(ForeignKeyConstraint {

@@ -20,7 +20,7 @@ use hypertide_sql::{
 };
 use hypertide_system_catalog::{indexes::named_columns, row_expression};
 use sqlparser::ast::{
-    CreateIndex, Expr, Ident, IndexColumn, IndexType, OrderBySort, Statement as Ast,
+    CreateIndex, Expr, Ident, InTarget, IndexColumn, IndexType, OrderBySort, Statement as Ast,
 };
 
 use super::{computed_index, note, propose, skip_existing};
@@ -272,7 +272,9 @@ fn stored_name(relation: Relation<'_>, name: &Ident) -> Result<String, Error> {
 
 fn stored_expression(relation: Relation<'_>, expr: &Expr) -> Result<RowExpression, Error> {
     let subquery = walk_expressions(expr, |part| match part {
-        Expr::Subquery(_) | Expr::InSubquery { .. } | Expr::Exists { .. } => ControlFlow::Break(()),
+        Expr::Subquery(_)
+        | Expr::In { target: InTarget::Subquery(_), .. }
+        | Expr::Exists { .. } => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
     if subquery.is_break() {

@@ -125,7 +125,7 @@ pub(super) async fn find_and_cache(
     let Frame { snapshot: Snapshot { image, .. }, engine, .. } = frame;
     let reads_all = image.catalog.written(link.parent.id).rows <= PRELOADED_ROWS_MAX
         && engine.parent_keys.begin_preload(link);
-    let found = find_parent_keys(frame, link, Some(keys).filter(|_| !reads_all)).await?;
+    let found = find_parent_keys(frame, link, (!reads_all).then_some(keys)).await?;
     engine.parent_keys.insert(image, link.parent, &found);
     Ok(found)
 }

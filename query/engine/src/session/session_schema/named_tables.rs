@@ -250,10 +250,8 @@ impl NamedTables<'_> {
     fn add_bodies(&mut self, body: &SetExpr) {
         match body {
             SetExpr::Table(table) => {
-                // The parser does not tell if the name was quoted.
-                let folded = |name: &String| name.to_ascii_lowercase();
-                let name = table.table_name.as_ref().map(folded);
-                let schema = table.schema_name.as_ref().map(folded);
+                let name = table.table_name.as_ref().map(fold);
+                let schema = table.schema_name.as_ref().map(fold);
                 self.names.extend(name.map(|name| (schema, name)));
             }
             SetExpr::SetOperation { left, right, .. } => {

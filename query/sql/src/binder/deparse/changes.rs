@@ -95,10 +95,10 @@ impl TextPrinter<'_> {
         let Some(OnInsert::OnConflict(conflict)) = clause else { return Some(String::new()) };
         let target = match &conflict.conflict_target {
             None => String::new(),
-            Some(ConflictTarget::Columns(names)) => {
+            Some(ConflictTarget::Columns { columns: names, predicate: None }) => {
                 format!("({})", join(names.iter().map(|name| Some(quote(&fold(name)))), ", ")?)
             }
-            Some(ConflictTarget::OnConstraint(_)) => return None,
+            Some(_) => return None,
         };
         Some(match &conflict.action {
             OnConflictAction::DoNothing => format!(" ON CONFLICT{target} DO NOTHING"),

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    AccessExpr, BinaryOperator, CaseWhen, Expr, Query, Subscript, UnaryOperator, Value,
+    AccessExpr, BinaryOperator, CaseWhen, Expr, InTarget, Query, Subscript, UnaryOperator, Value,
 };
 
 use super::{
@@ -175,7 +175,9 @@ impl TextPrinter<'_> {
                 let high = self.write_operator(expr, second, high)?;
                 Some(self.operation(shape, format!("{low} {word} {high}")))
             }
-            Expr::InList { expr, list, negated } => self.write_in_list(expr, list, *negated),
+            Expr::In { expr, target: InTarget::List(list), negated, global: false } => {
+                self.write_in_list(expr, list, *negated)
+            }
             Expr::AnyOp { left, compare_op, right, .. } => {
                 self.write_quantified(left, compare_op, "ANY", right)
             }
@@ -186,7 +188,7 @@ impl TextPrinter<'_> {
                 let test = Test.with(format!("(EXISTS {})", self.write_subquery(subquery)?));
                 Some(self.negate_if(*negated, test))
             }
-            Expr::InSubquery { expr, subquery, negated } => {
+            Expr::In { expr, target: InTarget::Subquery(subquery), negated, global: false } => {
                 let test = self.write_membership(expr, "=", "IN", subquery)?;
                 Some(self.negate_if(*negated, test))
             }

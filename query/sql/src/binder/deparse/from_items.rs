@@ -45,7 +45,7 @@ impl TextPrinter<'_> {
                 format!(" USING ({})", join(names, ", ")?)
             }
             JoinConstraint::None => String::new(),
-            JoinConstraint::Natural => return None,
+            JoinConstraint::Natural | JoinConstraint::UsingAlias(..) => return None,
         };
         let right = self.write_table(&next.relation, " ")?;
         Some(self.unless_pretty(format!("{left}{}{kind}JOIN {right}{condition}", self.new_line(5))))

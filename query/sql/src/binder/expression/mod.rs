@@ -29,7 +29,7 @@ pub(super) use cast::title;
 pub(super) use comparison::is_ordered;
 pub(super) use literal::text_of;
 pub(super) use operator::{logic, operator_name};
-use sqlparser::ast::{CastKind, Expr, UnaryOperator};
+use sqlparser::ast::{CastKind, Expr, InTarget, UnaryOperator};
 
 use self::array::row;
 use super::{
@@ -94,7 +94,9 @@ impl Binder<'_> {
             Expr::IsNotUnknown(inner) => self.bind_truth_test(inner, None, true),
             Expr::IsDistinctFrom(left, right) => self.bind_distinct_test(left, right, false),
             Expr::IsNotDistinctFrom(left, right) => self.bind_distinct_test(left, right, true),
-            Expr::InList { expr, list, negated } => self.bind_in_list(expr, list, *negated),
+            Expr::In { expr, target: InTarget::List(list), negated, global: false } => {
+                self.bind_in_list(expr, list, *negated)
+            }
             Expr::Between { expr, negated, low, high } => {
                 self.bind_between(expr, low, high, *negated)
             }
@@ -106,7 +108,7 @@ impl Binder<'_> {
                     None => self.bind_case(conditions, otherwise, start),
                 }
             }
-            Expr::InSubquery { expr, subquery, negated } => {
+            Expr::In { expr, target: InTarget::Subquery(subquery), negated, global: false } => {
                 self.bind_in_subquery(expr, subquery, *negated)
             }
             Expr::Exists { subquery, negated } => self.bind_exists(subquery, *negated),
@@ -126,7 +128,7 @@ fn refused(expr: &Expr) -> super::operand::BindError {
         Expr::IsJson { .. }
         | Expr::JsonAccess { .. }
         | Expr::RLike { .. }
-        | Expr::InUnnest { .. }
+        | Expr::In { .. }
         | Expr::Convert { .. }
         | Expr::Cast { .. }
         | Expr::Struct { .. }

@@ -51,7 +51,7 @@ pub(in crate::binder) fn asof_constraint(constraint: &JoinConstraint) -> Option<
             let (first, rest) = names.split_first()?;
             is_mark(first.0.first()?.as_ident()?).then(|| JoinConstraint::Using(rest.to_vec()))
         }
-        JoinConstraint::Natural | JoinConstraint::None => None,
+        JoinConstraint::Natural | JoinConstraint::UsingAlias(..) | JoinConstraint::None => None,
     }
 }
 

@@ -106,13 +106,14 @@ impl Binder<'_> {
                 partitions,
                 json_path,
                 sample,
-                index_hints,
+                index_directives,
+                inheritance: _,
             } => {
                 refuse(!with_hints.is_empty(), "with")?;
                 refuse(version.is_some(), "for")?;
                 refuse(!partitions.is_empty(), "partition")?;
                 refuse(json_path.is_some(), "[")?;
-                refuse(!index_hints.is_empty(), "use")?;
+                refuse(!index_directives.is_empty(), "use")?;
                 let Some(TableFunctionArgs { args, settings }) = args else {
                     refuse(*with_ordinality, "with")?;
                     let table = self.bind_table(name, alias.as_ref())?;

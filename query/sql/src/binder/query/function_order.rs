@@ -80,7 +80,7 @@ impl Binder<'_> {
             self.level_mut().has_lateral_function = true;
             return [left.order.as_slice(), &[ordinality_key(id)], &right.order].concat();
         }
-        let sides = [Some(&left.order), Some(&right.order).filter(|_| kind == JoinKind::Inner)];
+        let sides = [Some(&left.order), (kind == JoinKind::Inner).then_some(&right.order)];
         sides
             .into_iter()
             .flatten()

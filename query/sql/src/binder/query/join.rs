@@ -17,7 +17,7 @@ use crate::{
         Binder, Origin,
         expression::lookup_forms::with_address_keys,
         names::{name_parts, refuse, syntax_error},
-        operand::{Bound, NOWHERE, Operand},
+        operand::{BindError, Bound, NOWHERE, Operand},
         query_level::Clause,
         scope::{Reach, ScopeColumn, ScopeTable, Visible},
         tree::{self, ColumnId, Expand, JoinKind, OutputColumn, Relation, Scalar, ScalarKind},
@@ -68,6 +68,12 @@ impl Binder<'_> {
             JoinConstraint::Natural => {
                 let names = self.shared_names(&left, &right);
                 self.bind_using(&names, kind, [&left, &right], false, &mut merged)?
+            }
+            JoinConstraint::UsingAlias(_, alias) => {
+                return Err(BindError::new(
+                    alias.span.start,
+                    Error::unsupported("an alias after USING"),
+                ));
             }
             JoinConstraint::None => None,
         };

@@ -304,7 +304,7 @@ impl Binder<'_> {
             SetExpr::Values(values) => self.bind_values_query(values, tail),
             SetExpr::Table(table) => {
                 let Table { table_name, schema_name } = table.as_ref();
-                self.bind_table_command(schema_name.as_deref(), table_name.as_deref(), tail)
+                self.bind_table_command(schema_name.as_ref(), table_name.as_ref(), tail)
             }
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
                 Err(Error::unsupported("a statement that changes rows in this place").into())

@@ -1,6 +1,6 @@
 //! VALUES and TABLE as queries.
 
-use sqlparser::ast::Values;
+use sqlparser::ast::{Ident, Values};
 
 use super::{
     Rows, Tail,
@@ -18,6 +18,7 @@ use crate::{
         query_level::{Clause, QueryLevel},
         tree::{ColumnId, OutputColumn, Relation, Scalar, ScalarKind, SortKey},
     },
+    parser::fold,
     pg_types::pg_type::PgType,
 };
 
@@ -92,13 +93,12 @@ impl Binder<'_> {
     /// Binds `TABLE name`.
     pub(super) fn bind_table_command(
         &mut self,
-        schema: Option<&str>,
-        name: Option<&str>,
+        schema: Option<&Ident>,
+        name: Option<&Ident>,
         tail: Tail<'_>,
     ) -> Bound<Rows> {
         let Some(name) = name else { return Err(syntax_error("table")) };
-        // The parser does not tell if the name was quoted.
-        let (schema, name) = (schema.map(str::to_ascii_lowercase), name.to_ascii_lowercase());
+        let (schema, name) = (schema.map(fold), fold(name));
         self.levels.push(QueryLevel::default());
         let item = self.find_item(schema.as_deref(), &name, NOWHERE)?;
         self.arrange_item(item, tail)

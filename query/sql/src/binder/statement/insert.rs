@@ -319,6 +319,8 @@ fn check_clauses(insert: &Insert) -> Bound<()> {
         table_alias: _,
         columns: _,
         overwrite: _,
+        overriding,
+        by_name,
         source: _,
         assignments,
         partitioned,
@@ -339,6 +341,9 @@ fn check_clauses(insert: &Insert) -> Bound<()> {
     } = insert;
     refuse(or.is_some(), "OR")?;
     refuse(*ignore, "IGNORE")?;
+    refuse(*by_name, "BY")?;
+    // The parser passes the supported form as `overwrite`.
+    refuse(overriding.is_some(), "OVERRIDING")?;
     refuse(!assignments.is_empty(), "SET")?;
     refuse(partitioned.is_some() || !after_columns.is_empty(), "PARTITION")?;
     refuse(*has_table_keyword, "TABLE")?;
@@ -380,7 +385,9 @@ fn bind_conflict(
     let table = scope.table().clone();
     let arbiter = match conflict_target {
         None => Arbiter::Any,
-        Some(ConflictTarget::Columns(names)) => {
+        // The parser passes a target with a condition as a name.
+        Some(ConflictTarget::Columns { columns: names, predicate }) => {
+            refuse(predicate.is_some(), "WHERE")?;
             let first = names.first().map_or(NOWHERE, |name| name.span.start);
             let position = |name: &ast::Ident| {
                 let column = fold(name);

@@ -129,11 +129,15 @@ impl Binder<'_> {
             or,
             order_by,
             limit,
+            on_cluster,
+            settings,
         } = update;
         refuse(or.is_some(), "OR")?;
         refuse(output.is_some(), "OUTPUT")?;
         refuse(!order_by.is_empty(), "ORDER")?;
         refuse(limit.is_some(), "LIMIT")?;
+        refuse(on_cluster.is_some(), "ON")?;
+        refuse(settings.is_some(), "SETTINGS")?;
         let from = match from {
             None => &[],
             Some(UpdateTableFromKind::AfterSet(from)) => from.as_slice(),
@@ -160,10 +164,14 @@ impl Binder<'_> {
             output,
             order_by,
             limit,
+            on_cluster,
+            settings,
         } = delete;
         refuse(output.is_some(), "OUTPUT")?;
         refuse(!order_by.is_empty(), "ORDER")?;
         refuse(limit.is_some(), "LIMIT")?;
+        refuse(on_cluster.is_some(), "ON")?;
+        refuse(settings.is_some(), "SETTINGS")?;
         let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = from;
         if let Some(name) = tables.first() {
             return Err(syntax_error(name));
@@ -230,14 +238,15 @@ impl Binder<'_> {
             partitions,
             json_path: None,
             sample: None,
-            index_hints,
+            index_directives,
+            inheritance: _,
         } = factor
         else {
             return Err(syntax_error(factor));
         };
         refuse(!with_hints.is_empty(), "WITH")?;
         refuse(!partitions.is_empty(), "PARTITION")?;
-        refuse(!index_hints.is_empty(), "USE")?;
+        refuse(!index_directives.is_empty(), "USE")?;
         let definition = self.find_changed_table(name)?;
         let Some(alias) = alias else {
             let name = definition.name.clone();

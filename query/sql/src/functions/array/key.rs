@@ -23,7 +23,7 @@ use crate::{
         call::{comparison_keys, key_kernel},
         find_function,
     },
-    pg_types::{catalog::catalog, nan::unify_nans, pg_type::PgType},
+    pg_types::{catalog::catalog, nan::unify_nans, pg_type::PgType, record::field_values},
 };
 
 const ASCENDING: SortOptions = SortOptions { descending: false, nulls_first: false };
@@ -86,7 +86,8 @@ fn record_keys(values: &ArrayRef) -> Result<ArrayRef, Error> {
     let records = values.as_struct_opt();
     let records = records.ok_or_else(|| Error::of("XX000", "a kernel expects a record"))?;
     let fields = records.columns().iter().zip(records.fields());
-    let fields = fields.map(|(column, field)| keys(column, PgType::of_field(field)));
+    let fields = fields
+        .map(|(column, field)| keys(&field_values(records, column)?, PgType::of_field(field)));
     let fields = fields.collect::<Result<Vec<_>, _>>()?;
     if fields.is_empty() {
         let keys = BinaryArray::from_iter_values(std::iter::repeat_n([], values.len()));

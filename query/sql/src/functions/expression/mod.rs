@@ -12,13 +12,10 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-use arrow::{
-    array::{Array, ArrayRef, AsArray, Int64Array, make_array},
-    buffer::NullBuffer,
-};
+use arrow::array::{ArrayRef, AsArray, Int64Array};
 
 use super::{Arguments, Function};
-use crate::Error;
+use crate::{Error, pg_types::record::field_values};
 
 /// Tables of the family, one a file.
 pub(super) const FUNCTIONS: &[&[Function]] =
@@ -50,16 +47,13 @@ fn row_serial(args: &Arguments) -> Result<ArrayRef, Error> {
 fn record_field(args: &Arguments) -> Result<ArrayRef, Error> {
     let record = args.array(0)?;
     let at = args.reader::<i32>(1)?.value(0);
-    let fields = record.as_struct_opt().map(|record| (record.columns(), record.nulls()));
-    let field = fields.and_then(|(columns, nulls)| {
-        usize::try_from(at).ok().and_then(|at| columns.get(at)).map(|field| (field, nulls))
-    });
-    let Some((field, nulls)) = field else {
+    let field = record
+        .as_struct_opt()
+        .and_then(|records| Some((records, records.columns().get(usize::try_from(at).ok()?)?)));
+    let Some((records, field)) = field else {
         return Err(Error::of("XX000", format_args!("record has no field {at}")));
     };
-    // The fields of a record that is NULL are NULL as well.
-    let nulls = NullBuffer::union(field.logical_nulls().as_ref(), nulls);
-    Ok(make_array(field.to_data().into_builder().nulls(nulls).build()?))
+    Ok(field_values(records, field)?)
 }
 
 /// Returns the first argument, the value of a scalar subquery, if the subquery has no more than one row. The second argument

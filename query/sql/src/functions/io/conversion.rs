@@ -24,6 +24,7 @@ use crate::{
         catalog::{catalog, length_cast},
         numeric::Numeric,
         pg_type::PgType,
+        record::field_values,
         text_output::TextColumn,
     },
 };
@@ -137,8 +138,11 @@ pub fn relabeled(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, Error>
         (DataType::Struct(own), DataType::Struct(fields))
             if field_oids(own).eq(field_oids(fields)) =>
         {
-            let columns = array.as_struct().columns().iter().zip(fields);
-            let columns = columns.map(|(column, field)| relabeled(column, field.data_type()));
+            let records = array.as_struct();
+            let columns = records.columns().iter().zip(fields);
+            let columns = columns.map(|(column, field)| {
+                relabeled(&field_values(records, column)?, field.data_type())
+            });
             let columns = columns.collect::<Result<_, _>>()?;
             Arc::new(StructArray::try_new(fields.clone(), columns, array.nulls().cloned())?)
         }

@@ -19,6 +19,7 @@ use crate::{
             enums::{EnumDefinition, map_elements},
         },
         pg_type::{Oid, PgType},
+        record::field_values,
     },
 };
 
@@ -110,8 +111,9 @@ fn convert_enums(
         return Ok(Arc::clone(values));
     };
     let columns = records.columns().iter().zip(records.fields());
-    let columns = columns
-        .map(|(column, field)| convert_enums(column, PgType::of_field(field), types, convert));
+    let columns = columns.map(|(column, field)| {
+        convert_enums(&field_values(records, column)?, PgType::of_field(field), types, convert)
+    });
     let columns = columns.collect::<Result<_, _>>()?;
     Ok(Arc::new(StructArray::try_new(records.fields().clone(), columns, records.nulls().cloned())?))
 }

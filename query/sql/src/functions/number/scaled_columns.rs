@@ -163,7 +163,7 @@ impl ScaledColumn {
             ([one], all) => without_overflow(all.iter().map(|own| operator(*one, *own))),
             (left, right) => without_overflow(zip(left, right).map(|(a, b)| operator(*a, *b))),
         };
-        Some(Self { values: values?, scale }).filter(|_| scale <= SCALE_MAX)
+        (scale <= SCALE_MAX).then_some(Self { values: values?, scale })
     }
 
     /// Adds an offset to each value, divides it and rounds down. Floats divide several times faster, and are off by at most one.

@@ -353,8 +353,8 @@ impl FromItems<'_> {
             Err(error) => return ControlFlow::Break(error),
         };
         let parts = || written.0.iter().filter_map(ObjectNamePart::as_ident);
-        // sqlparser takes a quoted literal for a name, and gives it no place.
-        if let Some(literal) = parts().find(|part| part.span.start == Location::empty()) {
+        // sqlparser takes a quoted literal for a name.
+        if let Some(literal) = parts().find(|part| part.quote_style == Some('\'')) {
             return ControlFlow::Break(Error::of(
                 "42601",
                 format_args!("syntax error at or near \"{literal}\""),

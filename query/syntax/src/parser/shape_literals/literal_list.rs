@@ -8,7 +8,10 @@
 //! A number stays as a sample of the widest type.
 
 use sqlparser::{
-    ast::{ArrayElemTypeDef, CastKind, DataType, Expr, Ident, UnaryOperator, Value, ValueWithSpan},
+    ast::{
+        ArrayElemTypeDef, CastKind, DataType, Expr, Ident, InTarget, UnaryOperator, Value,
+        ValueWithSpan,
+    },
     tokenizer::Location,
 };
 
@@ -74,7 +77,7 @@ pub(super) fn start_of(items: &[Expr]) -> Option<Location> {
 
 /// Reads a long list of only numbers, or of only quoted literals with the same cast.
 pub(super) fn read_list(expr: &Expr, sql: &str) -> Option<ShapeLiteral> {
-    let Expr::InList { expr: tested, list: items, .. } = expr else { return None };
+    let Expr::In { expr: tested, target: InTarget::List(items), .. } = expr else { return None };
     (items.len() >= ITEMS_MIN && !is_ctid(tested)).then_some(())?;
     let (first, cast) = without_cast(items.first()?);
     cast.is_none_or(is_element_type).then_some(())?;

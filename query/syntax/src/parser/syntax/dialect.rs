@@ -134,6 +134,14 @@ impl Dialect for Postgres {
         true
     }
 
+    fn supports_cte_materialization(&self) -> bool {
+        true
+    }
+
+    fn supports_add_column_if_not_exists(&self) -> bool {
+        true
+    }
+
     fn supports_empty_projections(&self) -> bool {
         true
     }

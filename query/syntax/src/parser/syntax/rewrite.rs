@@ -14,7 +14,6 @@
 //! | `REFERENCES t ON DELETE SET NULL (a, b)` | `REFERENCES a.b."".t ON DELETE SET NULL`; no other name is empty |
 //! | `CREATE TABLE n (LIKE t INCLUDING ALL)` | `CREATE TABLE n ("" INT COLLATE t COMMENT 'INCLUDING ALL')` |
 //! | `ON CONFLICT (f(a)) WHERE b` | `ON CONFLICT ON CONSTRAINT ""."f(a)"."b"` |
-//! | `a int UNIQUE NULLS NOT DISTINCT` | `a int UNIQUE ENFORCED`, which PostgreSQL does not have |
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `FETCH FIRST (a + b) ROWS ONLY` | `LIMIT (a + b)` |
 //! | `FETCH FIRST (a + b) ROWS WITH TIES` | `LIMIT (a + b) FETCH FIRST '' ROWS WITH TIES` |
@@ -155,7 +154,7 @@ impl Rewrite<'_> {
             Keyword::CUBE | Keyword::ROLLUP | Keyword::SETS => self.grouping_items(at + 1),
             Keyword::ONLY => self.only(at),
             Keyword::CONFLICT => self.conflict_target(at),
-            Keyword::UNIQUE => return self.unique_column(at),
+            Keyword::ENFORCED if self.follows_unique(at) => return self.unexpected(at),
             Keyword::TABLESAMPLE => self.table_sample(at),
             Keyword::SELECT => self.empty_select_list(at),
             Keyword::TABLE if self.begins_query(at) && self.begins_name(at + 1) => {

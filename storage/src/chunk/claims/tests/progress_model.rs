@@ -6,7 +6,7 @@
 mod point_groups;
 
 use hypertide_proto::decision::{ChunkLink, Fate};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::{model_parts::*, *};
 use crate::{Tombstone, tables::PartKey};

@@ -8,7 +8,7 @@
 //! - *no refusal*: without faults, a transaction keeps the rows that it has won.
 
 use hypertide_proto::decision::{ChunkLink, Fate};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::{model_parts::*, *};
 use crate::{

@@ -12,7 +12,7 @@ use hypertide_proto::{
     deferred_sync::{SyncRequest, UnsyncedDisks},
     ids::{Incarnation, NodeId, Rid},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::{model_parts::*, *};
 use crate::{

@@ -115,8 +115,7 @@ fn trace(
     }
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         let source = |at| before_projection(at, filter.projection().as_deref());
-        let tested =
-            read_columns(Some(filter.predicate()).filter(|_| !input.is::<ChunkScanExec>()));
+        let tested = read_columns((!input.is::<ChunkScanExec>()).then_some(filter.predicate()));
         return trace(
             input,
             source(time)?,

@@ -1,7 +1,7 @@
 //! Operators after an operand that sqlparser does not have, or reads differently.
 
 use sqlparser::{
-    ast::{BinaryOperator, Expr},
+    ast::{BinaryOperator, Expr, InTarget},
     keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::Token,
@@ -81,13 +81,14 @@ fn is_chained(left: &Expr, precedence: u8) -> bool {
 /// Parses the right side of IN.
 fn parse_in(parser: &mut Parser<'_>, expr: Box<Expr>, negated: bool) -> Result<Expr, ParserError> {
     parser.expect_token(&Token::LParen)?;
-    if is_query(parser) {
-        let subquery = parse_query(parser)?;
-        return Ok(Expr::InSubquery { expr, subquery, negated });
-    }
-    let list = parser.parse_comma_separated(Parser::parse_expr)?;
-    parser.expect_token(&Token::RParen)?;
-    Ok(Expr::InList { expr, list, negated })
+    let target = if is_query(parser) {
+        InTarget::Subquery(parse_query(parser)?)
+    } else {
+        let list = parser.parse_comma_separated(Parser::parse_expr)?;
+        parser.expect_token(&Token::RParen)?;
+        InTarget::List(list)
+    };
+    Ok(Expr::In { expr, target, negated, global: false })
 }
 
 /// Returns an operator before ANY or ALL with the number of its tokens.

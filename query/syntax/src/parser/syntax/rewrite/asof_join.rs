@@ -14,6 +14,7 @@ use sqlparser::{
 };
 
 use super::{Rewrite, is_reserved, word};
+use crate::parser::syntax::keywords::is_name_of_function;
 
 /// The quoted name that marks the condition of an ASOF JOIN.
 pub const ASOF_MARK: &str = "ASOF JOIN";
@@ -148,10 +149,8 @@ impl Rewrite<'_> {
     /// Returns true if AS or a plain name follows a table.
     fn has_alias(&self, table: usize) -> bool {
         let is_item = matches!(self.word(table, -1), Some(Keyword::FROM | Keyword::JOIN));
-        is_item
-            && matches!(
-                self.token(table, 1),
-                Some(Token::Word(Word { keyword: Keyword::AS | Keyword::NoKeyword, .. }))
-            )
+        let is_name =
+            |word| !(is_reserved(word) || is_name_of_function(word) || word == Keyword::ASOF);
+        is_item && self.word(table, 1).is_some_and(|word| word == Keyword::AS || is_name(word))
     }
 }

@@ -8,8 +8,7 @@ impl Rewrite<'_> {
     /// Applies the rules for a keyword.
     pub(super) fn optional_words(&mut self, at: usize, keyword: Keyword) {
         use Keyword::{
-            ADD, ALL, ALTER, BY, CREATE, DISTINCT, DROP, EXPLAIN, GROUP, INDEX, NULLS, PARTITION,
-            PROJECTION, UNIQUE,
+            ADD, ALL, ALTER, BY, CREATE, DROP, EXPLAIN, GROUP, INDEX, PARTITION, PROJECTION, UNIQUE,
         };
         let first = self.word(0, 0);
         match (self.word(at, -1), keyword, self.word(at, 1)) {
@@ -34,7 +33,6 @@ impl Rewrite<'_> {
             {
                 self.remove(at - 1..at + 1)
             }
-            (Some(UNIQUE), NULLS, Some(DISTINCT)) => self.remove(at..at + 2),
             (Some(GROUP), BY, Some(ALL)) if self.word(at, 2).is_some_and(begins_operand) => {
                 self.remove(at + 1..at + 2)
             }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sqlparser::{keywords::Keyword, parser::ParserError, tokenizer::Token};
+use sqlparser::{keywords::Keyword, tokenizer::Token};
 
 use super::{Rewrite, word};
 use crate::quoting::{quoted, standard_literal};
@@ -37,18 +37,11 @@ impl Rewrite<'_> {
         );
     }
 
-    /// Replaces NULLS NOT DISTINCT in the definition of a column.
-    pub(super) fn unique_column(&mut self, at: usize) -> Result<(), ParserError> {
-        match [1, 2, 3].map(|distance| self.word(at, distance)) {
-            [Some(Keyword::ENFORCED), ..] => return self.unexpected(at + 1),
-            [Some(Keyword::NULLS), Some(Keyword::NOT), Some(Keyword::DISTINCT)]
-                if !self.is(at, 4, &Token::LParen) =>
-            {
-                self.replace(at + 1..at + 4, vec![word("ENFORCED")]);
-            }
-            _ => {}
-        }
-        Ok(())
+    /// Returns true for the token after `UNIQUE [NULLS NOT DISTINCT]`.
+    pub(super) fn follows_unique(&self, at: usize) -> bool {
+        use Keyword::{DISTINCT, NOT, NULLS, UNIQUE};
+        let before = [-3, -2, -1].map(|distance| self.word(at, distance));
+        matches!(before, [.., Some(UNIQUE)] | [Some(NULLS), Some(NOT), Some(DISTINCT)])
     }
 
     /// Returns a text that the lexer splits into these tokens.

@@ -318,7 +318,7 @@ impl Parser<'_> {
         if max.is_some_and(|max| max < min) || !self.eat("}") {
             return Err(invalid(BAD_COUNT));
         }
-        let preference = Some(self.preference()).filter(|_| several);
+        let preference = several.then_some(self.preference());
         Ok(match max {
             Some(0) => Syntax::Empty,
             _ => {
