@@ -54,7 +54,6 @@ check_features() {
     done
 }
 
-step need npm npm
 step cargo fmt --all --check
 step check_python
 step scripts/console.sh lint

@@ -2,7 +2,7 @@
 # Installs real drivers, frameworks, tools and applications, and gives each its everyday job on a fresh server. The jobs are the files
 # cli/tests/clients/*/TOOL_job.*; docs/guide/clients.md describes them.
 #
-# Needs Debian 12 with Python 3.11 and Node.js 20. Packages of PyPI and npm go into the target directory; missing packages of
+# Needs Debian 12 with Python 3.11 and Node.js 26. Packages of PyPI and npm go into the target directory; missing packages of
 # Debian are installed with apt-get.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -102,7 +102,7 @@ run_tests() {
         awk 'NR <= 10 || $1 >= 60 { printf "%5d s  %s %s\n", $1, $2, $3 }'
 }
 
-step need npm npm
+step scripts/console.sh install
 step need "$(command -v initdb || echo '/usr/lib/postgresql/*/bin/initdb')" postgresql
 step need "${CHROMIUM:-chromium}" chromium
 step test_alerts

@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests compare with PostgreSQL 15, and install it and Chromium from the packages of Debian 12.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       # The init process reaps the nodes that tests kill.
       options: --init --shm-size 1g
     timeout-minutes: 120
@@ -28,6 +28,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: .config/package.json
       - name: Prepare the container
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -44,7 +47,7 @@ jobs:
     needs: check
     runs-on: ubuntu-24.04
     # The binary needs a C library at least as new as that of this image.
-    container: rust:1-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
