@@ -102,7 +102,11 @@ impl Watch {
         }));
         let interrupted = tokio::select! {
             biased;
-            done = &mut work => return done.map_err(panicked),
+            // A wait for a lock sees the end of its connection, too, and fails as if it was cancelled.
+            done = &mut work => match self.end.is_cancelled() && !shield.is_committing() {
+                true => return Err(Stop::from(terminated()).into()),
+                false => return done.map_err(panicked),
+            },
             fault = self.ended() => fault,
             stop = reader.closed() => Fault::from(stop),
         };

@@ -204,6 +204,21 @@ async fn sessions_are_listed_cancelled_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_terminated_waiter_learns_why_its_connection_ends() {
+    let secured = Secured::start().await;
+    let holder = secured.log_in("hypertide", "hypertide").await.unwrap();
+    let waiter = secured.log_in("ann", "ann").await.unwrap();
+    let lock = "SELECT pg_advisory_lock(1)";
+    holder.simple_query(lock).await.unwrap();
+    let end =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let ending = async { while holder.query(end, &[]).await.unwrap().is_empty() {} };
+    let both = async { tokio::join!(waiter.simple_query(lock), ending) };
+    let (waited, ()) = timeout(DEADLINE, both).await.unwrap();
+    assert_eq!(waited.unwrap_err().code().unwrap().code(), "57P01");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn both_protocols_have_the_rights_of_the_role() {
     let secured = Secured::start().await;
     let superuser = secured.log_in("hypertide", "hypertide").await.unwrap();
