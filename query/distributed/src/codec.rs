@@ -24,7 +24,7 @@ use super::{
 };
 
 /// Version of the encoding: DataFusion's major version times 100, plus a counter for Hypertide's operators and functions.
-pub const PLAN_VERSION: u32 = 5626;
+pub const PLAN_VERSION: u32 = 5627;
 /// Partitions of a received scan before it is bound. More than one, so that no operator above it assumes that a
 /// single partition holds all rows.
 const UNBOUND_PARTITIONS: usize = 2;

@@ -35,6 +35,9 @@ pub struct ScanIndex {
     columns: Vec<String>,
     /// The columns that each of the other elements reads.
     expressions: Vec<BTreeSet<String>>,
+    /// The columns that its predicate reads. Their fixed values count as elements in the index of an order.
+    #[serde(default)]
+    conditions: BTreeSet<String>,
     /// True if `columns` are unique among all rows.
     is_key: bool,
 }
@@ -53,6 +56,7 @@ impl ScanIndex {
             name: key.name.clone(),
             columns: key.columns.clone(),
             expressions: Vec::new(),
+            conditions: BTreeSet::new(),
             is_key: true,
         });
         keys.chain(others.map(Self::of_definition)).collect()
@@ -79,7 +83,8 @@ impl ScanIndex {
     /// Returns the place of a key among its elements, of which columns count first.
     fn position_of(&self, key: &ExpressionKey) -> Option<usize> {
         let read: BTreeSet<String> = key.value.stored_names().collect();
-        let columns = self.columns.iter().map(|own| key.compares_column && read.contains(own));
+        let columns = self.columns.iter().chain(&self.conditions);
+        let columns = columns.map(|own| key.compares_column && read.contains(own));
         let others = self.expressions.iter().map(|own| key.is_computed() && *own == read);
         columns.chain(others).position(|fits| fits)
     }
@@ -92,6 +97,7 @@ impl ScanIndex {
             name: index.name.clone(),
             columns: Vec::new(),
             expressions: Vec::new(),
+            conditions: index.predicate.as_ref().map(read).unwrap_or_default(),
             is_key: false,
         };
         for element in &index.elements {

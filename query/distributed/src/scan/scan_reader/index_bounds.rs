@@ -118,6 +118,11 @@ impl Reader {
         if !is_needed || scan.finds_few_rows() {
             return Ok(None);
         }
+        // The columns of a predicate have no index of their own.
+        let mut lookups = self.spec.index_lookups();
+        lookups.extend(
+            fixed.iter().map(|key| IndexLookup::new(key.to_index_key(), self.tests_of(key))),
+        );
         let fixed = fixed.into_iter().map(|key| (key, SortOptions::new(false, false)));
         let keys: Vec<_> = fixed.chain(keys.iter().cloned()).collect();
         let parts =
@@ -126,7 +131,7 @@ impl Reader {
             return Ok(None);
         };
         let branches = self.spec.lookups_of_ors().next().unwrap_or_default();
-        let mut range = tuple.lookup(&self.spec.index_lookups(), &branches);
+        let mut range = tuple.lookup(&lookups, &branches);
         if !scan.has_index(&range.key) {
             return Ok(None);
         }
@@ -165,8 +170,12 @@ impl Reader {
 
     /// Returns the values that the rows may have for the key of an order.
     fn range_of(&self, key: &Arc<ExpressionKey>) -> Result<IndexLookup> {
+        Ok(IndexLookup::new(order_key(key)?, self.tests_of(key)))
+    }
+
+    fn tests_of(&self, key: &ExpressionKey) -> Vec<Test> {
         let tests = self.spec.tests_by_key().filter(|(own, _)| own.is_like(key));
-        Ok(IndexLookup::new(order_key(key)?, tests.map(|(_, test)| test.clone()).collect()))
+        tests.map(|(_, test)| test.clone()).collect()
     }
 
     /// Returns the specification of the same rows, with the whole values that some keys and the conditions of an order read.

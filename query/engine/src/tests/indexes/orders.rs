@@ -45,6 +45,32 @@ fn the_first_rows_of_tuples_are_found_among_few_others() {
 }
 
 #[test]
+fn a_partial_index_passes_over_the_rows_outside_its_predicate() {
+    let (cluster, mut sessions) = sessions_of(&[
+        "CREATE TABLE q (id int PRIMARY KEY, old text, is_done bool, ended int, prio int, due int)",
+        &format!(
+            "INSERT INTO q SELECT i, CASE WHEN k < 9000 THEN 'done' ELSE 'ready' END, k < 9000, CASE WHEN k < 9000 THEN k END, i % 2, k \
+             FROM generate_series(1, {ROWS}) i, LATERAL (SELECT i * 7919 % {ROWS} AS k) x"
+        ),
+        "CREATE INDEX ON q (prio, due) WHERE old = 'ready'",
+        "CREATE INDEX ON q (due) WHERE NOT is_done",
+        "CREATE INDEX ON q (due) WHERE ended IS NULL",
+        "ALTER TABLE q RENAME old TO state",
+    ]);
+    for rest in [
+        "state = 'ready' AND due < 16000 ORDER BY prio, due",
+        "state = 'done' ORDER BY prio, due DESC",
+        "NOT is_done ORDER BY due",
+        "ended IS NULL ORDER BY due",
+    ] {
+        let query = format!("SELECT id FROM q WHERE {rest} LIMIT 3");
+        compare(&cluster, &mut sessions, &query);
+        let rows = rows_scanned(&cluster, &mut sessions[1], &query);
+        assert!(rows < 400, "{query}: {rows}");
+    }
+}
+
+#[test]
 fn a_queue_passes_over_its_taken_rows_and_an_older_snapshot_still_finds_them() {
     let (cluster, mut sessions) = start();
     let (mut older, query) = (cluster.session(), "SELECT id FROM q ORDER BY prio, due LIMIT 1");
