@@ -24,7 +24,10 @@ use super::{
 use crate::{
     Error,
     binder::tree::{ColumnId, Scalar, ScalarKind, SessionValue, TableScan},
-    functions::io::domain_check::{DOMAIN_EACH, DOMAIN_VALUE},
+    functions::io::{
+        domain_check::{DOMAIN_EACH, DOMAIN_VALUE},
+        enum_labels::ENUM_OUT,
+    },
     pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
@@ -83,7 +86,9 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
-        if scalar.any(&mut |part| needs_plan(part) || matches!(part.kind, ScalarKind::External(..)))
+        if gives_records(scalar)
+            || scalar
+                .any(&mut |part| needs_plan(part) || matches!(part.kind, ScalarKind::External(..)))
         {
             return Ok(None);
         }
@@ -103,7 +108,7 @@ impl OpenExpression {
         style: TextStyle,
         options: Arc<ConfigOptions>,
     ) -> Result<Option<Self>, Error> {
-        match scalar.any(&mut needs_plan) {
+        match gives_records(scalar) || scalar.any(&mut needs_plan) {
             true => Ok(None),
             false => Self::with_records(scalar, columns, style, options),
         }
@@ -120,6 +125,7 @@ impl OpenExpression {
             |part: &Scalar| matches!(part.kind, ScalarKind::Column(_) | ScalarKind::External(..));
         let find = |id| columns.iter().enumerate().find(|(_, (known, _))| *known == id);
         if scalar.outer_columns().into_iter().any(|id| find(id).is_none())
+            || (gives_records(scalar) && !has_own_type(scalar))
             || scalar.any(&mut |part| needs_plan(part) && !has_own_type(part))
         {
             return Ok(None);
@@ -301,9 +307,20 @@ fn needs_plan(part: &Scalar) -> bool {
     match &part.kind {
         ScalarKind::Subquery(_) | ScalarKind::RowSerial => true,
         ScalarKind::Call(procedure, _) if procedure.returns_set => true,
-        // The fields of a record can depend on the values of constants.
+        // These name their own fields, as NEW and the whole row of a table do.
+        ScalarKind::Row(_) => false,
+        ScalarKind::Case(branches, None) if branches.len() == 1 => false,
+        // It keeps the fields of its operand.
+        ScalarKind::Call(procedure, _) if procedure.oid == ENUM_OUT.oid => false,
         _ => part.pg_type.oid == PgType::RECORD.oid,
     }
+}
+
+/// Returns true if the type of the result has the fields of a record, which can depend on the values of constants.
+fn gives_records(scalar: &Scalar) -> bool {
+    let is_record = |pg_type: PgType| pg_type.oid == PgType::RECORD.oid;
+    let has_record = scalar.any(&mut |part| is_record(part.pg_type));
+    has_record && is_record(catalog().element_of(scalar.pg_type).unwrap_or(scalar.pg_type))
 }
 
 fn may_take_long(part: &Scalar) -> bool {

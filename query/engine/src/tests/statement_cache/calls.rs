@@ -145,3 +145,33 @@ fn new_settings_and_invalid_labels_count_in_each_execution() {
         .map(|label| twins.both(&format!("SELECT f(id, '{label}') FROM t WHERE id = 1")));
     assert!(outputs[3].contains("22P02"));
 }
+
+#[test]
+fn whole_rows_within_expressions_need_no_plan() {
+    let mut twins = TwinSessions::with_own(&[
+        "CREATE TYPE mood AS ENUM ('low', 'high')",
+        "CREATE TABLE a (id int PRIMARY KEY, v numeric(6, 2), m mood, at timestamptz, tags text[])",
+        "INSERT INTO a VALUES (1, 1.5, 'low', '2020-01-01', '{x}'), (2, NULL, NULL, NULL, NULL)",
+        "CREATE TABLE log (line text)",
+        "CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         INSERT INTO log VALUES (concat(to_jsonb(OLD), row_to_json(NEW), NEW::text)); RETURN NULL; END $$",
+        "CREATE TRIGGER note AFTER UPDATE OR DELETE ON a FOR EACH ROW EXECUTE FUNCTION note()",
+    ]);
+    for sql in [
+        "SELECT to_jsonb(a), a::text, row_to_json(ROW(v, 1.50, m)) FROM a WHERE id = 1",
+        "SELECT to_jsonb(b), b IS NULL FROM a LEFT JOIN a b ON b.id = a.id + 1 WHERE a.id IN (1, 2) ORDER BY a.id",
+    ] {
+        assert!(!twins.repeat(sql).contains("ERROR"), "{sql}");
+        assert!(twins.has_programs(sql), "{sql}");
+    }
+    let change = "UPDATE a SET v = v + 1 WHERE id = 1";
+    twins.repeat(change);
+    let engine = std::sync::Arc::clone(&twins.cached.engine);
+    let count_plans = || engine.statements.plans.load(std::sync::atomic::Ordering::Relaxed);
+    let before = count_plans();
+    twins.cluster.run(&mut twins.cached, change);
+    assert_eq!(count_plans(), before);
+    twins.cluster.run(&mut twins.planned, change);
+    twins.both("DELETE FROM a");
+    assert!(twins.both("TABLE log ORDER BY 1").ends_with("SELECT 7\n"));
+}
