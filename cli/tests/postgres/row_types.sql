@@ -37,3 +37,5 @@ SELECT '{item}'::varchar::regclass[]::text;
 SELECT * FROM jsonb_populate_record(ROW(1, 2), '{"a": 5, "f2": 6}') AS t (a int, b int);
 SELECT * FROM jsonb_populate_record(NULL::item, NULL);
 CREATE FUNCTION copy_item() RETURNS void LANGUAGE plpgsql AS $$ BEGIN CREATE TEMP TABLE copied (LIKE item); END $$;
+SELECT n, item IS DISTINCT FROM NULL, NULL IS NOT DISTINCT FROM item, ROW(1, NULL) IS DISTINCT FROM NULL FROM (VALUES (1), (2)) v (n) LEFT JOIN (SELECT 1 AS id, NULL::int AS other) item ON id = n ORDER BY n;
+SELECT i::text, count(*) FROM (VALUES (1), (2), (3)) v (n) LEFT JOIN (SELECT 1 AS id, 2.50 AS w, '{"k": 1}'::jsonb AS j) i ON id = n GROUP BY i ORDER BY i;

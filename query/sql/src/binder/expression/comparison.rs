@@ -246,7 +246,11 @@ impl Binder<'_> {
         };
         if is_null(&right) || is_null(&left) {
             let other = if is_null(&right) { left } else { right };
-            let other = self.known(other)?;
+            let mut other = self.known(other)?;
+            // The test of a record would be that of its fields.
+            if other.pg_type().oid == PgType::RECORD.oid {
+                other = self.cast(other, PgType::TEXT, CastContext::Explicit)?;
+            }
             let start = other.start;
             return Ok(Operand::boolean(ScalarKind::IsNotNull(Box::new(other.scalar)), start));
         }
