@@ -17,4 +17,4 @@ pub(crate) mod plan_calls;
 mod support_check;
 mod trigger_call;
 
-pub(crate) use trigger_call::TriggerFacts;
+pub(crate) use trigger_call::{BatchValidity, TriggerFacts};

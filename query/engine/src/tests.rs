@@ -1,6 +1,7 @@
 //! Tests over a whole cluster in one process, and tests that need several folders.
 
 mod append_groups;
+mod batched_triggers;
 mod block_writes;
 pub(crate) mod cluster;
 mod compatibility;

@@ -8,7 +8,7 @@
 //! with its own. A table without triggers costs one test of an empty list.
 
 mod after_queue;
-mod batched_insert;
+mod batched_write;
 mod compiled_trigger;
 mod firing;
 pub(crate) mod loaded_rows;

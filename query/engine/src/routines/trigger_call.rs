@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use arrow::array::{
-    Int32Array, ListBuilder, RecordBatch, RecordBatchOptions, StringBuilder, UInt32Array,
+    AsArray as _, Int32Array, ListBuilder, RecordBatch, RecordBatchOptions, StringBuilder,
+    UInt32Array,
 };
-use hypertide_meta::catalog::Relation;
-use hypertide_meta::catalog::Table;
+use arrow::datatypes::Int64Type;
+use hypertide_meta::catalog::{Relation, Table};
 use hypertide_runtime::Error;
 use hypertide_sql::{
     functions::io::{assign, enum_labels::to_labels},
@@ -25,7 +26,9 @@ use crate::{
         frame::ComputedTables,
         routine_code::RoutineCode,
         routines::{
+            compiled_routine::CompiledRoutine,
             routine_scope::CallSite,
+            transition_table::{BATCH_TABLE, batch_table},
             value::{RecordValue, RoutineValue, in_arrow_type},
         },
     },
@@ -46,6 +49,16 @@ pub(crate) struct TriggerFacts {
     pub(crate) role: Option<String>,
 }
 
+/// The cases in which one call for many rows has the effect of a call for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BatchValidity {
+    Always,
+    /// The plan may test a condition on rows that no single call would have read.
+    IfNoRowFails,
+    /// As before `IF NOT FOUND THEN INSERT`. No row may fail either: a call that misses its row might have prevented that.
+    IfAllAreFound,
+}
+
 impl Session {
     /// Calls a trigger function. Rows have the columns of the table as they are stored. Returns the row with which a BEFORE trigger
     /// for each row lets the change go on.
@@ -58,18 +71,8 @@ impl Session {
         old: Option<&RecordBatch>,
         new: Option<&RecordBatch>,
     ) -> Result<Option<RecordBatch>, Error> {
-        let routine = compile(&self.routines.shared, &self.engine, code)?;
         let rows = TableRows::of(self, &facts.table)?;
-        let given =
-            [rows.to_record(new)?, rows.to_record(old)?].into_iter().chain(facts.to_values());
-        let site = CallSite {
-            transition_tables: facts.transition_tables.clone(),
-            role: facts.role.clone(),
-            deadline: Some(self.waiter.deadline()),
-            ..CallSite::default()
-        };
-        let given = given.map(Some).collect();
-        match run_routine(self, &routine, given, site).await? {
+        match self.run_trigger(code, facts, &rows, [new, old]).await? {
             RoutineValue::Record(row)
                 if !row.is_null && facts.when == "BEFORE" && facts.level == "ROW" =>
             {
@@ -81,6 +84,84 @@ impl Session {
             }
             RoutineValue::Record(_) | RoutineValue::Scalar(..) => Ok(None),
         }
+    }
+
+    /// Calls a function that was rewritten for batches with the rows of NEW and OLD of each turn. Returns false, and has no
+    /// effect, if that does not stand for the single calls.
+    pub(crate) async fn call_trigger_in_turns(
+        &mut self,
+        code: &Arc<RoutineCode>,
+        facts: &TriggerFacts,
+        turns: &[[Option<&RecordBatch>; 2]],
+        validity: BatchValidity,
+    ) -> Result<bool, Error> {
+        if validity == BatchValidity::Always {
+            for sides in turns {
+                self.call_for_turn(code, facts, *sides).await?;
+            }
+            return Ok(true);
+        }
+        let savepoints = self.begin_subtransaction().await?;
+        for sides in turns {
+            match self.call_for_turn(code, facts, *sides).await {
+                Ok(false) if validity == BatchValidity::IfAllAreFound => {}
+                Ok(_) => continue,
+                Err(error) if ["22", "23"].iter().any(|class| error.state.0.starts_with(class)) => {
+                }
+                Err(error) => return Err(error),
+            }
+            return self.roll_back_subtransaction(savepoints).await.map(|()| false);
+        }
+        self.release_savepoints(savepoints);
+        Ok(true)
+    }
+
+    /// Returns true if the function has changed as many rows as it got.
+    async fn call_for_turn(
+        &mut self,
+        code: &Arc<RoutineCode>,
+        facts: &TriggerFacts,
+        sides: [Option<&RecordBatch>; 2],
+    ) -> Result<bool, Error> {
+        let rows = TableRows::of(self, &facts.table)?;
+        let mut own = facts.clone();
+        own.transition_tables.push((BATCH_TABLE.to_owned(), batch_table(&facts.table, sides)?));
+        let changed = match self.run_trigger(code, &own, &rows, sides).await? {
+            RoutineValue::Record(RecordValue { fields, is_null: false, .. }) => {
+                let (_, count) = fields.first().expect("the function returns its count");
+                count.to_array()?.as_primitive::<Int64Type>().value(0)
+            }
+            _ => 0,
+        };
+        Ok(sides.iter().flatten().all(|given| given.num_rows() as i64 == changed))
+    }
+
+    /// Returns a trigger function with its parsed body.
+    pub(crate) fn compile_trigger(
+        &self,
+        code: &Arc<RoutineCode>,
+    ) -> Result<Arc<CompiledRoutine>, Error> {
+        compile(&self.routines.shared, &self.engine, code)
+    }
+
+    /// Runs a function with the first row of NEW and of OLD.
+    async fn run_trigger(
+        &mut self,
+        code: &Arc<RoutineCode>,
+        facts: &TriggerFacts,
+        rows: &TableRows<'_>,
+        [new, old]: [Option<&RecordBatch>; 2],
+    ) -> Result<RoutineValue, Error> {
+        let routine = self.compile_trigger(code)?;
+        let given =
+            [rows.to_record(new)?, rows.to_record(old)?].into_iter().chain(facts.to_values());
+        let site = CallSite {
+            transition_tables: facts.transition_tables.clone(),
+            role: facts.role.clone(),
+            deadline: Some(self.waiter.deadline()),
+            ..CallSite::default()
+        };
+        run_routine(self, &routine, given.map(Some).collect(), site).await
     }
 }
 

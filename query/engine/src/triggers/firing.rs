@@ -22,7 +22,7 @@ use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 use super::{
     PlannedEvents, RowVersions,
     after_queue::{AfterQueue, QueuedRows},
-    prepared_trigger::PreparedTrigger,
+    prepared_trigger::{BATCH_ROWS_MIN, PreparedTrigger},
     row_stages::RowStages,
     row_versions::null_rows,
 };
@@ -37,8 +37,7 @@ use crate::{
 
 /// Number of rows whose results are joined into one batch. Until then, each is a batch of its own.
 const CALLED_ROWS_MAX: usize = 2048;
-/// Numbers of rows for which one call can stand. Fewer are not worth a plan, and a plan could reorder more.
-const BATCH_ROWS_MIN: usize = 3;
+/// Greatest number of rows for which one call can stand. A plan could reorder more.
 const BATCH_ROWS_MAX: usize = 4096;
 /// Approximate maximum size of these rows.
 const CALLED_BYTES_MAX: usize = 1 << 20;

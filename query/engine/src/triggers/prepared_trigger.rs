@@ -15,7 +15,7 @@ use hypertide_write::writer::Writer;
 
 use super::{
     RowVersions,
-    batched_insert::{BatchedInsert, ROWS},
+    batched_write::{BatchedWrite, TriggerSource},
     compiled_trigger::CompiledTrigger,
     writer_loan::WriterLoan,
 };
@@ -25,9 +25,12 @@ use crate::{
     routines::TriggerFacts,
     session::{
         Frame, compiled::rows_query::RowsQuery, plan_query::in_column_type,
-        routines::transition_table::transition_table, statement_cache::table_parts::LinkedPart,
+        statement_cache::table_parts::LinkedPart,
     },
 };
+
+/// Least number of rows that the calls for a batch stand for on average. Fewer are not worth a join.
+pub(super) const BATCH_ROWS_MIN: usize = 3;
 
 /// A trigger for one event.
 #[derive(Debug)]
@@ -134,20 +137,21 @@ impl PreparedTrigger {
         writer: &mut Writer,
         rows: &RowVersions,
     ) -> Result<bool, Error> {
-        let (image, source) = (session.engine.catalog.image(), (&*self.facts.table, self.event));
-        let Some(insert) =
-            BatchedInsert::new(&self.compiled.value.code, source, &image, &session.search_path())
-        else {
+        let (code, table) = (&self.compiled.value.code, &*self.facts.table);
+        let routine = session.compile_trigger(code)?;
+        let source = TriggerSource { table, event: self.event };
+        let Some(write) = BatchedWrite::new(session, code, &routine.program, source) else {
             return Ok(false);
         };
-        let rows = if insert.reads_old { &rows.old } else { &rows.new };
-        let mut facts = self.facts.clone();
-        facts
-            .transition_tables
-            .push((ROWS.to_owned(), transition_table(&self.facts.table, [rows])?));
+        let turns = write.split_into_turns(rows)?;
+        if turns.len() * BATCH_ROWS_MIN > rows.count() {
+            return Ok(false);
+        }
+        let turns: Vec<_> = turns.iter().map(|own| [own.new_rows(), own.old_rows()]).collect();
         let loan = WriterLoan::new(session, writer).await?;
-        let called = Box::pin(loan.session.call_trigger(&insert.code, &facts, None, None)).await;
-        called.map(|_| true).map_err(|error| insert.as_written(error))
+        let called =
+            loan.session.call_trigger_in_turns(&write.code, &self.facts, &turns, write.validity);
+        Box::pin(called).await.map_err(|error| write.as_written(error))
     }
 
     /// Calls the function for one row, or for the statement.

@@ -12,7 +12,11 @@ use hypertide_planner::compiled_expression::ExecutionValues;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{StatementVariables, VariableShape},
-    parser::{Statement, plpgsql::tree::Sql, tree_walk::called_names},
+    parser::{
+        Statement,
+        plpgsql::tree::{Sql, VariablePath},
+        tree_walk::called_names,
+    },
     pg_types::pg_type::PgType,
 };
 use sqlparser::ast::Statement as Ast;
@@ -28,6 +32,7 @@ use crate::{
         lock,
         routine_scope::{CallSite, RunningSql},
         simple_expression::{SimpleExpression, ValueNode},
+        transition_table::batch_column,
         value::{ParameterValues, RoutineValue, in_arrow_type, parameter_type},
     },
 };
@@ -114,7 +119,7 @@ impl Interpreter<'_> {
     pub(super) fn prepare(&self, sql: &Sql) -> Result<(Arc<PreparedSql>, Vec<ArrayRef>), Error> {
         let mut parameters = ParameterValues::default();
         let shapes = sql.inputs.iter().map(|input| match self.read(input) {
-            Ok(value) => parameters.add(&value),
+            Ok(value) => self.batched_shape(input).unwrap_or_else(|| parameters.add(&value)),
             Err(error) => VariableShape::Missing(Box::new(error.into_inner())),
         });
         let shapes: Vec<_> = shapes.collect();
@@ -136,6 +141,21 @@ impl Interpreter<'_> {
         forms.truncate(FORMS_MAX - 1);
         forms.insert(0, Arc::clone(&prepared));
         Ok((prepared, values))
+    }
+
+    /// Returns the columns for NEW, OLD or one of their fields, in a call that stands for many rows.
+    fn batched_shape(&self, input: &VariablePath) -> Option<VariableShape> {
+        self.routine.code.is_batch.then_some(())?;
+        let RoutineValue::Record(record) = self.value_of(input.variable) else { return None };
+        (!record.is_null).then_some(())?;
+        let variable = &self.declaration(input.variable).name;
+        let mut fields = record.fields.iter().enumerate().map(|(at, (name, _))| {
+            (name.clone(), VariableShape::Column(batch_column(variable, at)))
+        });
+        Some(match &input.field {
+            Some(wanted) => fields.find(|(name, _)| name == wanted)?.1,
+            None => VariableShape::Record { fields: fields.collect(), is_null: false },
+        })
     }
 
     /// Prepares a statement. It `may_be_positional` if its parameters are its inputs, in their order.

@@ -3,7 +3,7 @@
 use datafusion::common::ScalarValue;
 use sqlparser::{
     ast::{AccessExpr, Expr, Ident, ObjectName, Values},
-    tokenizer::Location,
+    tokenizer::{Location, Span},
 };
 
 use crate::{
@@ -41,6 +41,8 @@ pub struct StatementVariables {
 pub enum VariableShape {
     /// One parameter, counted from 0.
     Parameter(usize),
+    /// The column with this name, if one execution stands for several.
+    Column(String),
     /// A record.
     Record {
         /// Its fields with their names.
@@ -156,7 +158,7 @@ impl<'a> Binder<'a> {
                 let types = self.parameters.get(*at).into_iter().flatten();
                 types.flat_map(|own| self.attributes_of(*own)).map(|(name, _)| name).collect()
             }
-            VariableShape::Missing(_) => Vec::new(),
+            VariableShape::Column(_) | VariableShape::Missing(_) => Vec::new(),
         }
     }
 
@@ -185,6 +187,10 @@ impl<'a> Binder<'a> {
                 let pg_type =
                     pg_type.ok_or_else(|| Error::unsupported("a variable in this place"))?;
                 return self.parameter_value(*at, pg_type, start);
+            }
+            VariableShape::Column(name) => {
+                let span = Span::new(start, start);
+                return self.bind_scope_name(&[Ident::with_quote_and_span('"', span, name)]);
             }
             VariableShape::Record { fields, is_null } => (fields, *is_null),
         };
