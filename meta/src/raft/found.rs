@@ -14,9 +14,9 @@ use openraft::BasicNode;
 use super::{
     directory::{DirectoryMarks, Formed, open_log},
     files::sync_dir,
-    log_file::FORMED,
+    log_file::{FORMED, VOTE},
     snapshot::Snapshots,
-    types::{Membership, SnapshotMeta, log_id},
+    types::{Membership, SnapshotMeta, Vote, log_id},
 };
 use crate::{Error, catalog::rebuild::Rebuilt, encoding::encode};
 
@@ -71,8 +71,31 @@ fn fill(dir: &Path, founder: &Founder, rebuilt: &Rebuilt) -> Result<(), Error> {
     let written = snapshots.write(&meta, &rebuilt.catalog).map_err(storage)?;
     snapshots.commit_snapshot(meta, &written).map_err(storage)?;
     log.purge(last).map_err(storage)?;
+    // The first election must be in a later term than the last entry.
+    let vote = encode(&Vote::new(1, id.0)).map_err(storage)?;
+    log.set_meta(VOTE, &vote).map_err(storage)?;
     // Written last: without it, the directory belongs to no group.
     let formed = Formed { cluster, members: vec![(id, rpc)], joins: true };
     let body = encode(&formed).map_err(storage)?;
     log.set_meta(FORMED, &body).map_err(storage)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Catalog;
+
+    #[test]
+    fn the_founder_has_voted_in_the_term_of_its_last_entry() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("a3");
+        let founder =
+            Founder { id: AccessId(3), rpc: "a:1".to_owned(), cluster: ClusterId([7; 16]) };
+        let rebuilt = Rebuilt { catalog: Catalog::default(), index: 9, findings: Vec::new() };
+        found(&dir, &founder, &rebuilt).unwrap();
+        let log = open_log(&dir, founder.id, ClusterVersion::CURRENT).unwrap();
+        let vote: Option<Vote> = log.meta(VOTE).unwrap();
+        let last = log.bounds().unwrap().1.unwrap();
+        assert_eq!(vote.map(|vote| vote.leader_id), Some(last.leader_id));
+    }
 }
