@@ -16,7 +16,7 @@ use hypertide_proto::{
     wire::meta::RaftVote,
 };
 use openraft::{
-    BasicNode, ChangeMembers, Config, Instant as _, ReadPolicy, ServerState, SnapshotPolicy,
+    BasicNode, ChangeMembers, Config, Instant as _, ReadPolicy, SnapshotPolicy,
     async_runtime::WatchReceiver as _,
     errors::{
         ChangeMembershipError, ClientWriteError, ForwardReason, InitializeError,
@@ -250,7 +250,7 @@ impl Group {
 
     /// Returns the leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<AccessId> {
-        leader_in(&self.raft.server_metrics().borrow_watched())
+        self.raft.server_metrics().borrow_watched().current_leader.map(AccessId)
     }
 
     pub(crate) fn view(&self) -> View {
@@ -264,7 +264,7 @@ impl Group {
             )
         };
         View {
-            leader: leader_in(&metrics),
+            leader: metrics.current_leader.map(AccessId),
             term: metrics.vote.leader_id().term,
             voters: membership.voter_ids().map(addressed).collect(),
             learners: membership.non_write_voter_ids().map(addressed).collect(),
@@ -280,7 +280,7 @@ impl Group {
     /// Waits until the leader or the voters change, or until `within` has passed.
     pub(crate) async fn changed(&self, within: Duration) {
         let roles = |metrics: &RaftServerMetrics<TypeConfig>| {
-            (metrics.vote, leader_in(metrics), *metrics.membership_config.log_id())
+            (metrics.vote, metrics.current_leader, *metrics.membership_config.log_id())
         };
         let mut metrics = self.raft.server_metrics();
         let before = roles(&metrics.borrow_and_update());
@@ -312,7 +312,7 @@ impl Group {
         let deposed = async {
             let mut metrics = self.raft.server_metrics();
             let leads = |metrics: &RaftServerMetrics<TypeConfig>| {
-                leader_in(metrics) == Some(self.id) && metrics.vote.leader_id().term == term
+                metrics.current_leader == Some(self.id.0) && metrics.vote.leader_id().term == term
             };
             // An error means that Raft has stopped.
             drop(metrics.wait_until(|metrics| !leads(metrics)).await);
@@ -478,14 +478,6 @@ impl Group {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
     }
-}
-
-/// Returns the leader. The vote goes on naming one that has removed itself from the voters.
-fn leader_in(metrics: &RaftServerMetrics<TypeConfig>) -> Option<AccessId> {
-    let leader = metrics.current_leader?;
-    let votes = metrics.membership_config.membership().voter_ids().any(|id| id == leader);
-    (votes && (leader != metrics.id || metrics.state == ServerState::Leader))
-        .then_some(AccessId(leader))
 }
 
 fn raft_config(cluster: ClusterId, tuning: &Tuning) -> Result<Config, Box<openraft::ConfigError>> {
