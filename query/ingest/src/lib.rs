@@ -16,7 +16,8 @@ pub mod samples;
 #[cfg(test)]
 mod tests;
 
-use workspace_features as _;
+// It brings the features that all crates of the workspace share.
+use hypertide_proto as _;
 
 pub use limits::IngestLimits;
 pub use refusals::{BodyError, RefusedPoints};

@@ -18,7 +18,8 @@ mod selection;
 mod syntax;
 mod time;
 
-use workspace_features as _;
+// It brings the features that all crates of the workspace share.
+use hypertide_proto as _;
 
 pub use answer::{QueryAnswer, format_value};
 pub use histogram::{HistogramParts, NativeHistogram};
