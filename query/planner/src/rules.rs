@@ -25,6 +25,7 @@ mod prepare_expressions;
 mod push_down;
 mod remote_scan;
 mod row_estimator;
+mod short_circuit;
 mod single_rows;
 mod source_order;
 mod spilling_join;

@@ -11,10 +11,7 @@ use datafusion::{
         tree_node::{Transformed, TreeNode as _},
     },
     error::Result,
-    physical_expr::{
-        PhysicalExprRef, ScalarFunctionExpr,
-        expressions::{BinaryExpr, CastExpr},
-    },
+    physical_expr::{PhysicalExprRef, ScalarFunctionExpr},
     physical_optimizer::{PhysicalOptimizerRule, projection_pushdown::ProjectionPushdown},
     physical_plan::{
         empty::EmptyExec,
@@ -24,7 +21,7 @@ use datafusion::{
     },
 };
 
-use super::{Plan, with_inputs};
+use super::{Plan, short_circuit::may_fail, with_inputs};
 
 /// Takes the place and the name of DataFusion's rule.
 #[derive(Debug, Default)]
@@ -86,9 +83,5 @@ fn can_fail(expr: &PhysicalExprRef) -> bool {
     let name = expr.downcast_ref::<ScalarFunctionExpr>().map_or("", |call| call.name());
     // Joins by ranges of time would compute these for each pair of rows. They fail only at the ends of the calendar.
     let moves_time = name.ends_with("_pl_interval") || name.ends_with("_mi_interval");
-    let is_arithmetic = expr
-        .downcast_ref::<BinaryExpr>()
-        .is_some_and(|binary| binary.op().is_numerical_operators());
-    let may_fail = is_arithmetic || expr.is::<ScalarFunctionExpr>() || expr.is::<CastExpr>();
-    (may_fail && !moves_time) || expr.children().into_iter().any(can_fail)
+    (may_fail(expr) && !moves_time) || expr.children().into_iter().any(can_fail)
 }

@@ -1,4 +1,4 @@
-//! Gives the expressions of a finished plan PostgreSQL's meaning: [COALESCE](super::lazy_coalesce) computes only what it needs,
+//! Gives the expressions of a finished plan PostgreSQL's meaning: deep [AND and OR](super::short_circuit) guard their right side,
 //! and comparisons see [one NaN](super::nan_comparison). Calls on numerics are [fused](fuse_numeric_calls).
 //!
 //! The new expressions hide facts from DataFusion, such as that a filter fixes a column. So this step follows all rules and
@@ -31,6 +31,7 @@ use super::{
     lazy_coalesce::make_coalesce_lazy,
     nan_comparison::{unify_compared_nans, unify_operand_nans},
     push_down::aggregate::with_limit_of,
+    short_circuit::guarded,
 };
 
 /// Prepares the expressions of a plan that is about to run.
@@ -51,6 +52,7 @@ pub(crate) fn prepare_expression(
     input: &Schema,
 ) -> Result<Transformed<PhysicalExprRef>> {
     unify_compared_nans(expr, input)?
+        .transform_data(|expr| guarded(&expr))?
         .transform_data(|expr| make_coalesce_lazy(expr, input))?
         .transform_data(fuse_numeric_calls)
 }
