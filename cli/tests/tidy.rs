@@ -573,8 +573,7 @@ fn pure_files_are_functions_of_their_input() {
     assert!(purity_faults("query/planner/src/prune.rs", looked_up).is_empty());
     assert!(purity_faults("meta/src/node.rs", bad).is_empty());
     assert!(purity_faults("proto/src/client.rs", bad).is_empty());
-    let tests_only =
-        "//! x\n// async is spoken of\n#[cfg(test)]\nmod tests {\nuse rand::RngExt as _;\n}";
+    let tests_only = "//! x\n// async is spoken of\n#[cfg(test)]\nmod tests {\nuse rand::Rng;\n}";
     assert!(purity_faults("meta/src/placement.rs", tests_only).is_empty());
 }
 
