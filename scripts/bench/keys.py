@@ -61,6 +61,21 @@ SCHEMA = [
     "INSERT INTO owners SELECT generate_series(1, 50000)",
     "CREATE TABLE visits (id bigserial PRIMARY KEY, owner int REFERENCES owners)",
     "CREATE TABLE payments (time timestamptz NOT NULL, account int, amount int)",
+    "CREATE TABLE prices (id int PRIMARY KEY, amount numeric(10, 2), label text)",
+    "INSERT INTO prices SELECT n, 1, 'old' FROM generate_series(1, 50000) n",
+    "CREATE TABLE audit (id bigserial PRIMARY KEY, action text, was jsonb, became jsonb)",
+    """CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       INSERT INTO audit (action, was, became) VALUES (TG_OP, to_jsonb(OLD), to_jsonb(NEW)); RETURN NULL; END $$""",
+    "CREATE TRIGGER audit AFTER UPDATE ON prices FOR EACH ROW EXECUTE FUNCTION audit()",
+    "CREATE TABLE counts (device int PRIMARY KEY, n bigint)",
+    "INSERT INTO counts SELECT generate_series(1, 1000), 0",
+    "CREATE TABLE pings (device int, value float8)",
+    """CREATE FUNCTION count_ping() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       UPDATE counts SET n = n + 1 WHERE device = NEW.device; RETURN NULL; END $$""",
+    "CREATE TRIGGER count_ping AFTER INSERT ON pings FOR EACH ROW EXECUTE FUNCTION count_ping()",
+    "CREATE TABLE mails (id int PRIMARY KEY, sent boolean, due int)",
+    "INSERT INTO mails SELECT n, n <= 90000, n FROM generate_series(1, 200000) n",
+    "CREATE INDEX ON mails (due) WHERE NOT sent",
     "ANALYZE",
 ]
 
@@ -132,6 +147,12 @@ LOADS = [
     KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",
             "UPDATE tasks SET state = 'done' WHERE id = "
             "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
+    KeyLoad("take the next unsent mail by a partial index, 4 clients",
+            "UPDATE mails SET sent = true WHERE id = (SELECT id FROM mails WHERE NOT sent ORDER BY due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
+    KeyLoad("UPDATE of 50 rows whose AFTER trigger logs them as JSON, 2 clients",
+            "\\set id random(1, 49950)\nUPDATE prices SET amount = amount + 1 WHERE id BETWEEN :id AND :id + 49", clients=2),
+    KeyLoad("100 rows whose AFTER trigger raises a counter, 2 clients",
+            "INSERT INTO pings SELECT :client_id * 100 + d, :k FROM generate_series(1, 100) d", clients=2),
 ]
 TPCB_NAME = "pgbench's own script, 16 clients over all access nodes"
 TPCB_GOAL = 0.15
