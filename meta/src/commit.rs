@@ -43,7 +43,7 @@ const UNITS_MAX: usize = 16_384;
 const GROUP_BYTES: usize = 1 << 20;
 /// Maximum number of commands in a group.
 const GROUP_COMMANDS: usize = 8_192;
-/// Number of groups in progress: one in the leader's fsync, one on its way to the followers, one ready to follow.
+/// Number of groups in progress: one in the fsyncs of the followers, one in the leader's, one ready to follow.
 const GROUPS_UNDER_WAY: usize = 3;
 /// Pause before a unit that did not reach the log is retried. A change of the leader ends it early.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

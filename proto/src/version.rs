@@ -47,8 +47,10 @@ impl ClusterVersion {
     pub const APPLICATIONS: Self = Self(11);
     /// Domains as attributes of composite types.
     pub const DOMAIN_ATTRIBUTES: Self = Self(12);
+    /// The leader of the access nodes sends an entry of its log while it syncs it.
+    pub const OVERLAPPING_SYNCS: Self = Self(13);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::DOMAIN_ATTRIBUTES;
+    pub const CURRENT: Self = Self::OVERLAPPING_SYNCS;
 
     /// Returns the version after this one.
     #[must_use]

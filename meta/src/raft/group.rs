@@ -149,6 +149,7 @@ impl Group {
         let disk = machine.watchdog();
         let comparison_points = machine.comparison_points();
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
+        let log = log.with_images(peers.images.clone());
         let log_end = log.end();
         let log_file = log.file();
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
@@ -448,9 +449,9 @@ impl Group {
 
     /// Waits until Raft has stopped for good, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
-        // These metrics change least often. Their sender ends with Raft.
-        let mut server = self.raft.server_metrics();
-        while server.changed().await.is_ok() {}
+        // Unlike the metrics, the vote does not change with every message. Its sender ends with Raft.
+        let mut vote = self.raft.watch_vote_progress();
+        while vote.changed().await.is_ok() {}
         match &self.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             Ok(()) => "Raft has stopped".to_owned(),

@@ -6,7 +6,8 @@
 //! | `meta` | `vote`, `committed`, `last_purged`, `identity`, `formed` | the value of that name |
 //! | `meta` | `tail` | the generation of `raft.tail`, once that file is in use |
 //!
-//! Small appends go to `raft.tail` and stay in memory. Every transaction of `raft.redb` takes them in.
+//! Small appends go to `raft.tail` and stay in memory. Every transaction of `raft.redb` takes them in. Readers also see the entries
+//! that wait for the writer.
 //!
 //! Every value is in a frame made by [`super::files::seal`]. Any thread may read; only the writer of
 //! [`super::log_store`] writes.
@@ -14,8 +15,9 @@
 mod log_tail;
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
-    ops::{Bound, RangeBounds},
+    ops::{Bound, Range, RangeBounds},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
@@ -49,6 +51,8 @@ pub(super) struct LogFile {
     tail: Mutex<Option<LogTail>>,
     /// Never held during a write, so that readers do not wait for the disk.
     recent: Mutex<RecentLog>,
+    /// Framed entries that are not durable yet, by index. Lock order: `recent` before this lock.
+    queued: Mutex<BTreeMap<u64, Vec<u8>>>,
     /// Must be the last field, so that it is dropped after the database is closed.
     open: Arc<()>,
 }
@@ -71,6 +75,7 @@ impl LogFile {
             database,
             tail: Mutex::default(),
             recent: Mutex::default(),
+            queued: Mutex::default(),
             open: Arc::default(),
         };
         file.write(|txn| {
@@ -104,6 +109,21 @@ impl LogFile {
             }
         });
         Ok(())
+    }
+
+    /// Shows framed entries to readers before they are written.
+    pub(super) fn note_queued(&self, first: u64, values: &[Vec<u8>]) {
+        lock(&self.queued).extend((first..).zip(values.iter().cloned()));
+    }
+
+    /// Notes that queued entries are durable.
+    pub(super) fn note_written(&self, indexes: Range<u64>) {
+        lock(&self.queued).retain(|index, _| !indexes.contains(index));
+    }
+
+    /// Returns true unless an entry up to this index is still queued.
+    pub(super) fn is_durable(&self, index: u64) -> bool {
+        lock(&self.queued).range(..=index).next().is_none()
     }
 
     /// Notes the commit position, which the next write makes durable.
@@ -159,11 +179,20 @@ impl LogFile {
             }
             Ok(is_wanted)
         };
+        let wanted = |entries: &BTreeMap<u64, Vec<u8>>, end: u64| -> Vec<(u64, Vec<u8>)> {
+            let found = entries.range(start..);
+            let found = found.take_while(|(index, _)| **index < end && range.contains(*index));
+            found.map(|(index, value)| (*index, value.clone())).collect()
+        };
+        let first_of = |entries: &BTreeMap<u64, _>| entries.keys().next().copied();
         let recent = lock(&self.recent);
-        let stored = start..recent.entries.keys().next().copied().unwrap_or(u64::MAX);
-        let later = recent.entries.range(start..).take_while(|(index, _)| range.contains(*index));
-        let later: Vec<_> = later.map(|(index, value)| (*index, value.clone())).collect();
-        // Begun under the lock, so that both parts are of one moment.
+        let queued = lock(&self.queued);
+        let durable_end = first_of(&queued).unwrap_or(u64::MAX);
+        let stored = start..first_of(&recent.entries).unwrap_or(u64::MAX).min(durable_end);
+        let mut later = wanted(&recent.entries, durable_end);
+        later.extend(wanted(&queued, u64::MAX));
+        drop(queued);
+        // Begun under the lock, so that all parts are of one moment.
         let txn = (!stored.is_empty()).then(|| self.database.begin_read());
         drop(recent);
         if let Some(txn) = txn {

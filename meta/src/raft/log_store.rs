@@ -1,4 +1,8 @@
 //! openraft's log storage: reads access the file directly, writes go through a single writer thread.
+//!
+//! An append returns before its fsync, so that the leader's runs beside those of its followers. A leader that crashes may then lack
+//! an entry which it has sent; it starts again in a new term, and so never gives that entry's id to another one. Older programs lead on
+//! in their term, so appends wait until [`ClusterVersion::OVERLAPPING_SYNCS`] has closed the directory to them.
 
 use std::{
     fmt::Debug,
@@ -15,7 +19,7 @@ use openraft::{
     LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     directory::{Formed, open_log},
@@ -24,9 +28,9 @@ use super::{
     quorum_read::LogEnd,
     types::{Entry, LogId, TypeConfig, Vote},
 };
-use crate::{Error, encoding::encode};
+use crate::{Error, encoding::encode, node::Image};
 
-/// Maximum number of queued writes. openraft waits for most of them, so the queue is nearly always short.
+/// Maximum number of queued writes. Only a few proposals are under way at once, so the queue is nearly always short.
 const WRITES_MAX: usize = 64;
 /// Maximum size of the entries in one message to a follower. A single entry may exceed it. openraft gives a message one
 /// heartbeat interval, and repeats one that takes longer without end.
@@ -34,16 +38,44 @@ const MESSAGE_BYTES: usize = 256 << 10;
 
 /// A write to the log file.
 pub(super) enum Write {
-    Append { first: u64, values: Vec<Vec<u8>> },
-    Truncate { since: u64 },
-    Purge { upto: LogId },
-    Meta { key: &'static str, body: Vec<u8> },
+    Append {
+        first: u64,
+        values: Vec<Vec<u8>>,
+    },
+    Truncate {
+        since: u64,
+    },
+    Purge {
+        upto: LogId,
+    },
+    Meta {
+        key: &'static str,
+        body: Vec<u8>,
+    },
+    /// Ends after all earlier writes, and fails if one of them has.
+    Barrier,
 }
 
-/// A queued write, with the channel for its result.
+impl Write {
+    /// Takes in the following write if one fsync serves both; otherwise returns it.
+    fn join(&mut self, next: Self) -> Option<Self> {
+        match (self, next) {
+            (_, Self::Barrier) => None,
+            (Self::Append { first, values }, Self::Append { first: start, values: more })
+                if start == *first + values.len() as u64 =>
+            {
+                values.extend(more);
+                None
+            }
+            (_, next) => Some(next),
+        }
+    }
+}
+
+/// A queued write, with the receiver of its result.
 struct Job {
     write: Write,
-    done: oneshot::Sender<io::Result<()>>,
+    done: Box<dyn FnOnce(io::Result<()>) + Send>,
 }
 
 /// The log of this node. Clones share the file and the writer thread, which end with the last clone.
@@ -53,6 +85,8 @@ pub(crate) struct LogStore {
     jobs: mpsc::Sender<Job>,
     watchdog: Arc<DiskWatchdog>,
     end: LogEnd,
+    /// The catalog with the cluster version, once the node belongs to a group.
+    images: Option<watch::Receiver<Arc<Image>>>,
 }
 
 impl LogStore {
@@ -73,7 +107,12 @@ impl LogStore {
         end.raise_to(writer.last.unwrap_or(0));
         let watched = Arc::clone(&watchdog);
         thread::Builder::new().name("raft-log".to_owned()).spawn(|| writer.run(queue, watched))?;
-        Ok(Self { file, jobs, watchdog, end })
+        Ok(Self { file, jobs, watchdog, end, images: None })
+    }
+
+    /// Lets appends follow the cluster version of this catalog.
+    pub(super) fn with_images(self, images: watch::Receiver<Arc<Image>>) -> Self {
+        Self { images: Some(images), ..self }
     }
 
     /// Returns the group that the node belongs to.
@@ -109,11 +148,30 @@ impl LogStore {
     }
 
     async fn write(&self, write: Write) -> io::Result<()> {
-        let stopped = || io::Error::other("the raft log's writer has stopped");
         let (done, answer) = oneshot::channel();
-        self.jobs.send(Job { write, done }).await.map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())?
+        // A caller that was cancelled has dropped its receiver.
+        self.enqueue(write, move |result| drop(done.send(result))).await?;
+        answer.await.map_err(|_| writer_stopped())?
     }
+
+    async fn enqueue(
+        &self,
+        write: Write,
+        done: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) -> io::Result<()> {
+        self.jobs.send(Job { write, done: Box::new(done) }).await.map_err(|_| writer_stopped())
+    }
+
+    /// Returns true while an older program may still start in this directory.
+    fn may_be_downgraded(&self) -> bool {
+        self.images.as_ref().is_some_and(|images| {
+            images.borrow().catalog.cluster_version() < ClusterVersion::OVERLAPPING_SYNCS
+        })
+    }
+}
+
+fn writer_stopped() -> io::Error {
+    io::Error::other("the raft log's writer has stopped")
 }
 
 /// The only writer of the log file. It executes the writes in the order of the queue.
@@ -132,10 +190,22 @@ impl Writer {
     }
 
     fn run(mut self, mut queue: mpsc::Receiver<Job>, watchdog: Arc<DiskWatchdog>) {
-        while let Some(Job { write, done }) = queue.blocking_recv() {
+        let mut next = None;
+        while let Some(Job { mut write, done }) = next.take().or_else(|| queue.blocking_recv()) {
+            let mut waiting = vec![done];
+            while next.is_none()
+                && let Ok(Job { write: later, done }) = queue.try_recv()
+            {
+                match write.join(later) {
+                    None => waiting.push(done),
+                    Some(write) => next = Some(Job { write, done }),
+                }
+            }
             let result = watchdog.watch(|| self.perform(write));
-            // A caller that was cancelled has dropped its receiver.
-            let _ = done.send(result);
+            for done in waiting {
+                let copy = |error: &io::Error| io::Error::new(error.kind(), error.to_string());
+                done(result.as_ref().copied().map_err(copy));
+            }
         }
         if self.failed.is_none()
             && let Err(error) = self.file.checkpoint()
@@ -165,14 +235,15 @@ impl Writer {
                     let message = format!("entry {first} would leave a gap after entry {last}");
                     return Err(io::Error::other(message));
                 }
-                let last = (first + values.len() as u64).checked_sub(1);
+                let end = first + values.len() as u64;
                 if self.last < Some(first) {
                     self.file.extend(first, values)?;
                 } else {
                     self.file.checkpoint()?;
                     self.file.append(first, &values)?;
                 }
-                self.last = last;
+                self.file.note_written(first..end);
+                self.last = end.checked_sub(1);
             }
             Write::Truncate { since } => {
                 self.file.truncate(since)?;
@@ -183,6 +254,7 @@ impl Writer {
                 self.last = self.last.max(Some(upto.index));
             }
             Write::Meta { key, body } => self.file.set_meta(key, &body)?,
+            Write::Barrier => {}
         }
         Ok(())
     }
@@ -224,7 +296,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Kept in memory; the next append makes it durable. After a crash an old value only means that fewer
     /// entries are applied at start; read barriers do not rely on it.
+    ///
+    /// openraft applies the entries after this call. It waits for their fsync, so that neither the stored position nor the
+    /// catalog's file is ever ahead of the log.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        if committed.is_some_and(|id| !self.file.is_durable(id.index)) {
+            self.write(Write::Barrier).await?;
+        }
         self.file.note_committed(committed)
     }
 
@@ -232,20 +310,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.file.committed()
     }
 
-    /// Returns after the fsync, because openraft may send and apply the entries from then on.
+    /// openraft acknowledges the entries when the callback is called, so it must follow the fsync.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-            self.end.raise_to(last.log_id.index);
-            let values = entries.iter().map(stored_entry).collect::<io::Result<_>>()?;
-            self.write(Write::Append { first: first.log_id.index, values }).await?;
-        }
-        callback.io_completed(Ok(()));
-        Ok(())
+        let write = match (entries.first(), entries.last()) {
+            (Some(first), Some(last)) => {
+                self.end.raise_to(last.log_id.index);
+                let values: Vec<_> = entries.iter().map(stored_entry).collect::<io::Result<_>>()?;
+                self.file.note_queued(first.log_id.index, &values);
+                Write::Append { first: first.log_id.index, values }
+            }
+            _ => Write::Barrier,
+        };
+        self.enqueue(write, move |result| callback.io_completed(result)).await?;
+        if self.may_be_downgraded() { self.write(Write::Barrier).await } else { Ok(()) }
     }
 
     async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
@@ -254,5 +336,96 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.write(Write::Purge { upto: log_id }).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{ops::Range, pin::pin, sync::mpsc::Sender};
+
+    use futures::FutureExt as _;
+    use openraft::{EntryPayload, type_config::TypeConfigExt as _};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::{catalog::Catalog, raft::types::log_id};
+
+    fn open() -> (TempDir, LogStore) {
+        let dir = TempDir::new().unwrap();
+        let log = LogStore::open(dir.path(), AccessId(1), ClusterVersion::CURRENT).unwrap();
+        (dir, log)
+    }
+
+    /// Holds up the writer until the result is dropped.
+    async fn pause(log: &LogStore) -> Sender<()> {
+        let (resume, paused) = std::sync::mpsc::channel();
+        log.enqueue(Write::Barrier, move |_| assert!(paused.recv().is_err())).await.unwrap();
+        resume
+    }
+
+    fn blanks(indexes: Range<u64>) -> Vec<Entry> {
+        let blank = |index| Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Blank };
+        indexes.map(blank).collect()
+    }
+
+    fn durable_end(log: &LogStore) -> u64 {
+        log.file.bounds().unwrap().1.next_index()
+    }
+
+    #[tokio::test]
+    async fn an_entry_is_readable_at_once_but_acknowledged_and_applied_only_when_durable() {
+        let (_dir, mut log) = open();
+        log.append(blanks(0..2), IOFlushed::noop()).await.unwrap();
+        log.write(Write::Barrier).await.unwrap();
+        let resume = pause(&log).await;
+        let (flushed, acknowledged) = TypeConfig::oneshot();
+        let mut acknowledged = pin!(acknowledged);
+        log.append(blanks(2..4), IOFlushed::signal(flushed)).await.unwrap();
+        log.append(blanks(4..5), IOFlushed::noop()).await.unwrap();
+        let read = |range: Range<u64>, bytes_max| -> Vec<u64> {
+            let entries = log.file.entries(range, bytes_max).unwrap();
+            entries.iter().map(|entry| entry.log_id.index).collect()
+        };
+        assert_eq!(read(0..9, usize::MAX), [0, 1, 2, 3, 4]);
+        assert_eq!(read(1..3, usize::MAX), [1, 2]);
+        assert_eq!(read(3..4, usize::MAX), [3]);
+        assert_eq!(read(0..9, 0), [0]);
+
+        log.save_committed(Some(log_id(1, 1, 1))).await.unwrap();
+        let mut committer = log.clone();
+        let mut committing = pin!(committer.save_committed(Some(log_id(1, 1, 2))));
+        assert!(committing.as_mut().now_or_never().is_none());
+        assert!(acknowledged.as_mut().now_or_never().is_none());
+        assert_eq!((durable_end(&log), log.file.committed().unwrap()), (2, Some(log_id(1, 1, 1))));
+
+        drop(resume);
+        committing.await.unwrap();
+        acknowledged.await.unwrap().unwrap();
+        assert_eq!((durable_end(&log), log.file.committed().unwrap()), (5, Some(log_id(1, 1, 2))));
+    }
+
+    #[tokio::test]
+    async fn an_append_waits_for_its_fsync_while_an_older_program_may_return() {
+        let (_dir, log) = open();
+        let images =
+            watch::Sender::new(Arc::new(Image { applied: 0, catalog: Catalog::default() }));
+        let log = log.with_images(images.subscribe());
+        let resume = pause(&log).await;
+        let mut appender = log.clone();
+        let mut appending = pin!(appender.append(blanks(0..1), IOFlushed::noop()));
+        assert!(appending.as_mut().now_or_never().is_none());
+        drop(resume);
+        appending.await.unwrap();
+        assert_eq!(durable_end(&log), 1);
+    }
+
+    #[tokio::test]
+    async fn an_entry_that_could_not_be_written_is_never_applied() {
+        let (_dir, mut log) = open();
+        log.append(blanks(0..1), IOFlushed::noop()).await.unwrap();
+        let (flushed, acknowledged) = TypeConfig::oneshot();
+        log.append(blanks(2..3), IOFlushed::signal(flushed)).await.unwrap();
+        assert!(acknowledged.await.unwrap().unwrap_err().to_string().contains("gap"));
+        log.save_committed(Some(log_id(1, 1, 2))).await.unwrap_err();
     }
 }

@@ -1,13 +1,13 @@
 //! Raft on top of openraft, redb and gRPC. No generic type of openraft is visible outside this module.
 //!
 //! A proposal enters through `group`, which passes it to openraft. `log_store` writes it with a single writer thread
-//! and an fsync; `network` sends it to the other nodes; `state_machine` applies it to the catalog in memory, and writes
+//! and an fsync, while `network` sends it to the other nodes; `state_machine` applies it to the catalog in memory, and writes
 //! the changed rows to `catalog.<n>.redb` in the background. `snapshot` writes and reads the files that replace a
 //! purged log. `quorum_read` proves without the leader that a catalog is current.
 //!
 //! Invariants:
 //!
-//! - An entry or vote is on disk before it is acknowledged. Log and vote share one writer, so no vote can
+//! - An entry or vote is on disk before it is acknowledged or applied. Log and vote share one writer, so no vote can
 //!   overtake an entry.
 //! - The log has no gaps.
 //! - The log is purged only up to a snapshot, and a snapshot is published only when its state is durable on this node.
