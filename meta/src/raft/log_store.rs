@@ -85,6 +85,8 @@ pub(crate) struct LogStore {
     jobs: mpsc::Sender<Job>,
     watchdog: Arc<DiskWatchdog>,
     end: LogEnd,
+    /// See [`Writer::failure`].
+    failure: watch::Receiver<Option<String>>,
     /// The catalog with the cluster version, once the node belongs to a group.
     images: Option<watch::Receiver<Arc<Image>>>,
 }
@@ -105,9 +107,10 @@ impl LogStore {
         let writer = Writer::new(Arc::clone(&file))?;
         let end = LogEnd::default();
         end.raise_to(writer.last.unwrap_or(0));
+        let failure = writer.failure.subscribe();
         let watched = Arc::clone(&watchdog);
         thread::Builder::new().name("raft-log".to_owned()).spawn(|| writer.run(queue, watched))?;
-        Ok(Self { file, jobs, watchdog, end, images: None })
+        Ok(Self { file, jobs, watchdog, end, failure, images: None })
     }
 
     /// Lets appends follow the cluster version of this catalog.
@@ -170,6 +173,13 @@ impl LogStore {
     }
 }
 
+/// Fails if an earlier write has.
+fn check_earlier(failure: &Option<String>) -> io::Result<()> {
+    let failed =
+        |reason| io::Error::other(format!("an earlier write to the raft log failed: {reason}"));
+    failure.as_ref().map(failed).map_or(Ok(()), Err)
+}
+
 fn writer_stopped() -> io::Error {
     io::Error::other("the raft log's writer has stopped")
 }
@@ -179,14 +189,14 @@ pub(super) struct Writer {
     file: Arc<LogFile>,
     /// Index of the last entry, present or purged.
     last: Option<u64>,
-    /// Reason of the first failure. Nothing is written after it.
-    failed: Option<String>,
+    /// Reason of the first failure. Nothing is written after it. Its receivers are woken after every write.
+    failure: watch::Sender<Option<String>>,
 }
 
 impl Writer {
     pub(super) fn new(file: Arc<LogFile>) -> io::Result<Self> {
         let last = file.bounds()?.1.map(|id| id.index);
-        Ok(Self { file, last, failed: None })
+        Ok(Self { file, last, failure: watch::Sender::new(None) })
     }
 
     fn run(mut self, mut queue: mpsc::Receiver<Job>, watchdog: Arc<DiskWatchdog>) {
@@ -207,7 +217,7 @@ impl Writer {
                 done(result.as_ref().copied().map_err(copy));
             }
         }
-        if self.failed.is_none()
+        if self.failure.borrow().is_none()
             && let Err(error) = self.file.checkpoint()
         {
             tracing::warn!(%error, "could not store the commit position of the raft log");
@@ -216,15 +226,9 @@ impl Writer {
 
     /// Executes one write. After a failure all further writes are refused, because the content of the disk is unknown.
     pub(super) fn perform(&mut self, write: Write) -> io::Result<()> {
-        if let Some(failure) = &self.failed {
-            return Err(io::Error::other(format!(
-                "an earlier write to the raft log failed: {failure}"
-            )));
-        }
+        check_earlier(&self.failure.borrow())?;
         let result = self.apply(write);
-        if let Err(error) = &result {
-            self.failed = Some(error.to_string());
-        }
+        self.failure.send_replace(result.as_ref().err().map(ToString::to_string));
         result
     }
 
@@ -297,12 +301,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Kept in memory; the next append makes it durable. After a crash an old value only means that fewer
     /// entries are applied at start; read barriers do not rely on it.
     ///
-    /// openraft applies the entries after this call. It waits for their fsync, so that neither the stored position nor the
-    /// catalog's file is ever ahead of the log.
+    /// openraft applies the entries after this call. It waits for their fsync, so that neither the stored position nor a
+    /// checkpoint of the catalog has an entry that the log may lose.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        if committed.is_some_and(|id| !self.file.is_durable(id.index)) {
-            self.write(Write::Barrier).await?;
-        }
+        let is_durable = || committed.is_none_or(|id| self.file.is_durable(id.index));
+        let ended = self.failure.wait_for(|failure| failure.is_some() || is_durable()).await;
+        check_earlier(&*ended.map_err(|_| writer_stopped())?)?;
         self.file.note_committed(committed)
     }
 
@@ -359,7 +363,9 @@ mod tests {
     /// Holds up the writer until the result is dropped.
     async fn pause(log: &LogStore) -> Sender<()> {
         let (resume, paused) = std::sync::mpsc::channel();
-        log.enqueue(Write::Barrier, move |_| assert!(paused.recv().is_err())).await.unwrap();
+        // Unlike a barrier, it joins no other write.
+        let apart = Write::Meta { key: "pause", body: Vec::new() };
+        log.enqueue(apart, move |_| assert!(paused.recv().is_err())).await.unwrap();
         resume
     }
 
@@ -381,6 +387,7 @@ mod tests {
         let (flushed, acknowledged) = TypeConfig::oneshot();
         let mut acknowledged = pin!(acknowledged);
         log.append(blanks(2..4), IOFlushed::signal(flushed)).await.unwrap();
+        let resume_later = pause(&log).await;
         log.append(blanks(4..5), IOFlushed::noop()).await.unwrap();
         let read = |range: Range<u64>, bytes_max| -> Vec<u64> {
             let entries = log.file.entries(range, bytes_max).unwrap();
@@ -401,7 +408,14 @@ mod tests {
         drop(resume);
         committing.await.unwrap();
         acknowledged.await.unwrap().unwrap();
-        assert_eq!((durable_end(&log), log.file.committed().unwrap()), (5, Some(log_id(1, 1, 2))));
+        assert_eq!(log.file.committed().unwrap(), Some(log_id(1, 1, 2)));
+        assert_eq!(durable_end(&log), 4, "the commit has not waited for a later entry");
+
+        log.append(blanks(5..7), IOFlushed::noop()).await.unwrap();
+        drop(resume_later);
+        log.truncate_after(Some(log_id(1, 1, 5))).await.unwrap();
+        assert_eq!(log.try_get_log_entries(4..).await.unwrap().len(), 2);
+        assert_eq!(durable_end(&log), 6);
     }
 
     #[tokio::test]

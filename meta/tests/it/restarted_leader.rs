@@ -1,6 +1,9 @@
-//! A leader that starts again before an election, with a stored commit index that lacks entries.
+//! A leader that starts again before an election, and whose disk lacks something that it knew.
 
-use std::time::{Duration, Instant};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use hypertide_meta::CatalogWriter;
 use hypertide_proto::{
@@ -14,7 +17,7 @@ use serde_json::{Value, json};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::harness::{Cluster, fast, soon, table_command, until};
+use crate::harness::{Cluster, create_table, fast, soon, table_command, tables, until};
 
 type RaftAnswer = Result<Response<RaftReply>, Status>;
 
@@ -83,5 +86,37 @@ async fn its_barrier_covers_entries_beyond_its_stored_commit_index() {
     })
     .await;
     assert!(index > Some(committed), "{index:?} after {committed}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_it_sent_but_did_not_sync_keeps_its_place() {
+    let mut cluster = Cluster::start(3, fast()).await;
+    cluster.form().await;
+    let leader = cluster.leader().await;
+    create_table(cluster.node(leader), "before").await.expect("it leads");
+    // The catalog's file is read first, so that it is not ahead of the log.
+    let files =
+        ["catalog.1.redb", "raft.redb", "raft.tail"].map(|name| cluster.dir(leader).join(name));
+    let synced = files.each_ref().map(|path| fs::read(path).expect("it is readable"));
+    create_table(cluster.node(leader), "sent").await.expect("it leads");
+    for id in 1..=3 {
+        cluster.node(id).meta.barrier(soon()).await.expect("it has the entry");
+    }
+    cluster.stop().await;
+    for (path, bytes) in files.iter().zip(synced) {
+        fs::write(path, bytes).expect("it is writable");
+    }
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.node(leader).meta.barrier(soon()).await.expect("a node leads");
+    create_table(cluster.node(leader), "after").await.expect("a node leads");
+    for id in 1..=3 {
+        let image = cluster.node(id).meta.barrier(soon()).await.expect("a barrier");
+        let mut names = tables(&image);
+        names.sort();
+        assert_eq!(names, ["after", "before", "sent"], "a{id}");
+    }
     cluster.stop().await;
 }
