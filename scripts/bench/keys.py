@@ -11,6 +11,7 @@ from typing import NamedTuple
 from urllib.request import urlopen
 
 import loads
+import page
 import servers
 import tpcb
 from pgbench import PgbenchScript
@@ -178,16 +179,23 @@ def await_flush(server: RunningServer) -> None:
         time.sleep(1)
 
 
-def measure_rates(server: RunningServer, chosen: list[KeyLoad], options: argparse.Namespace) -> list[float]:
-    """Fills the tables, and returns the transactions per second of each load."""
-    server.execute(*(statement.replace("{rows}", str(options.rows)) for statement in SCHEMA))
-    if server.is_hypertide:
-        await_flush(server)
+def measure_rates(running: list[RunningServer], chosen: list[KeyLoad], options: argparse.Namespace) -> list[list[float]]:
+    """Fills the tables, and returns the transactions per second of each load on each server. Several servers take turns."""
+    for server in running:
+        server.execute(*(statement.replace("{rows}", str(options.rows)) for statement in SCHEMA))
+    for server in running:
+        if server.is_hypertide:
+            await_flush(server)
     rates = []
     for load in chosen:
         script = PgbenchScript(f"\\set k random(1, {options.rows})\n{load.text}", load.clients, "simple")
-        script.warm_up(server)
-        rates.append(script.run(server, options.seconds).rate)
+        for server in running:
+            script.warm_up(server)
+        own = [script.run(server, options.seconds).rate for server in running]
+        if len(running) > 1:
+            again = [script.run(server, options.seconds, 2).rate for server in reversed(running)]
+            own = [statistics.mean(pair) for pair in zip(own, reversed(again), strict=True)]
+        rates.append(own)
     return rates
 
 
@@ -196,6 +204,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of each large table")
     parser.add_argument("--seconds", type=int, default=3, help="length of each load on each server")
     parser.add_argument("--only", default="", metavar="TEXT", help="runs the loads whose name contains this text")
+    parser.add_argument("--baseline", metavar="BINARY", help="also runs the loads on ordinary tables with this older binary, in turns")
     options = parser.parse_args()
     chosen = [load for load in LOADS if options.only in load.name]
     spellings = {name: goal for name, goal in SPELLINGS.items() if options.only in name}
@@ -207,10 +216,13 @@ def main() -> None:
     results = []
     if chosen:
         with ExitStack() as cleanup:
-            hypertide = measure_rates(servers.start_hypertide(binary, cleanup), chosen, options)
+            clusters = [servers.start_hypertide(own, cleanup) for own in (binary, options.baseline) if own]
+            hypertide = measure_rates(clusters, chosen, options)
+        if options.baseline:
+            page.print_baseline("Each second", {load.name: (new, old) for load, (new, old) in zip(chosen, hypertide, strict=True)})
         with ExitStack() as cleanup:
-            postgres = measure_rates(servers.start_postgres(cleanup), chosen, options)
-        results = [(load.name, own, other, load.goal) for load, own, other in zip(chosen, hypertide, postgres, strict=True)]
+            postgres = measure_rates([servers.start_postgres(cleanup)], chosen, options)
+        results = [(load.name, own[0], other[0], load.goal) for load, own, other in zip(chosen, hypertide, postgres, strict=True)]
     if runs_tpcb:
         results.append((TPCB_NAME, *tpcb.measure_both(binary, tpcb.TpcbRun(options.seconds)), TPCB_GOAL))
     size = LoadSize(options.seconds, options.rows)

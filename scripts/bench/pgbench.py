@@ -19,7 +19,7 @@ class PgbenchScript:
     """One statement with its `\\set` commands, which can use these variables:
 
     - `:n` counts the statements of all clients from 0, with gaps;
-    - `:timed` is 0 during the warm-up, and 1 after it;
+    - `:timed` is 0 during the warm-up, and after it the number of the run, 1 or 2;
     - `:c` is a colon, which pgbench does not accept directly before a variable.
     """
 
@@ -31,8 +31,8 @@ class PgbenchScript:
         """Runs the statement once for each client, and returns the number of statements."""
         return self.run(server, 0).statements
 
-    def run(self, server: RunningServer, seconds: int) -> PgbenchResult:
-        limit = ["-T", seconds, "-D", "timed=1"] if seconds else ["-t", 1, "-D", "timed=0"]
+    def run(self, server: RunningServer, seconds: int, number: Literal[1, 2] = 1) -> PgbenchResult:
+        limit = ["-T", seconds, "-D", f"timed={number}"] if seconds else ["-t", 1, "-D", "timed=0"]
         with tempfile.NamedTemporaryFile("w", suffix=".sql") as file:
             file.write(f"\\set n :round * {self.clients} + :client_id\n\\set round :round + 1\n{self.text};\n")
             file.flush()
