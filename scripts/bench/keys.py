@@ -204,13 +204,16 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of each large table")
     parser.add_argument("--seconds", type=int, default=3, help="length of each load on each server")
     parser.add_argument("--only", default="", metavar="TEXT", help="runs the loads whose name contains this text")
-    parser.add_argument("--baseline", metavar="BINARY", help="also runs the loads on ordinary tables with this older binary, in turns")
+    parser.add_argument("--baseline", metavar="BINARY",
+                        help="also runs the loads on ordinary tables, except pgbench's own script, with this older binary, in turns")
     options = parser.parse_args()
     chosen = [load for load in LOADS if options.only in load.name]
     spellings = {name: goal for name, goal in SPELLINGS.items() if options.only in name}
     runs_tpcb = options.only in TPCB_NAME
     if not chosen and not spellings and not runs_tpcb:
         parser.error(f"no load has {options.only!r} in its name")
+    if options.baseline and not chosen:
+        parser.error("--baseline compares neither pgbench's own script nor the loads on hypertables, and no other load is chosen")
     servers.clean_up_on_sigterm()
     binary = os.environ["HYPERTIDE_BIN"]
     results = []
