@@ -6,7 +6,8 @@
 //! majority and applies it to the [`catalog`] of every access node; the outcome travels back to the caller.
 //!
 //! A linearizable read first takes a barrier (`barrier`): a majority confirms that the node's catalog is current, or the
-//! node waits until it has applied the leader's commit index. Then it reads an [`Image`].
+//! node waits until it has applied the leader's commit index. Then it reads an [`Image`]. [`LogHints`] tell when later
+//! reads of the same statement need another one.
 //!
 //! The other modules:
 //!
@@ -47,6 +48,7 @@ mod fleet;
 mod init;
 mod leader;
 mod log_clock;
+mod log_hints;
 mod majority;
 mod members;
 mod memory;
@@ -66,6 +68,7 @@ pub use archive::{ArchiveReader, ArchivedDrop};
 pub use config::{Config, Tuning};
 pub use error::Error;
 pub use init::{cluster_of, init_cluster};
+pub use log_hints::{LogHints, SettledDoubts};
 pub use members::MemberChange;
 pub use memory::MemoryCatalog;
 pub use node::{Answer, CatalogWriter, Image, MetaNode};

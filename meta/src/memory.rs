@@ -16,7 +16,7 @@ use hypertide_proto::{
 use tokio::sync::watch;
 
 use crate::{
-    Error,
+    Error, LogHints,
     catalog::{Catalog, Changes, Command, Outcome},
     node::{Answer, CatalogWriter, Image},
     open::{OpenTxn, OpenTxns},
@@ -30,6 +30,7 @@ pub struct MemoryCatalog {
     cluster: ClusterId,
     boot: Boot,
     open: OpenTxns,
+    hints: LogHints,
     // Held while a command is applied, so that indexes and images are published in order.
     applying: Mutex<()>,
     images: watch::Sender<Arc<Image>>,
@@ -57,6 +58,7 @@ impl MemoryCatalog {
             cluster,
             boot: Boot(0),
             open: OpenTxns::default(),
+            hints: LogHints::default(),
             applying: Mutex::new(()),
             images: watch::Sender::new(Arc::new(Image { applied: 0, catalog })),
         };
@@ -105,6 +107,10 @@ impl CatalogWriter for MemoryCatalog {
 
     async fn barrier(&self, _deadline: Instant) -> Result<Arc<Image>, Error> {
         Ok(self.image())
+    }
+
+    fn hints(&self) -> &LogHints {
+        &self.hints
     }
 
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, Error> {

@@ -26,7 +26,7 @@ use hypertide_proto::{
 use tokio::{sync::watch, task::AbortHandle};
 
 use crate::{
-    Error,
+    Error, LogHints,
     barrier::Barrier,
     catalog::{Catalog, Command, Outcome, Reject},
     commit::Committer,
@@ -89,6 +89,8 @@ pub trait CatalogWriter: fmt::Debug + Send + Sync {
     fn image(&self) -> Arc<Image>;
     /// Returns an image that contains everything acknowledged by any access node before the call.
     async fn barrier(&self, deadline: Instant) -> Result<Arc<Image>, Error>;
+    /// Returns the hints that the log is ahead of [`Self::image`].
+    fn hints(&self) -> &LogHints;
     /// Waits until this node has applied the log entry at `index`, and returns an image that contains it.
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, Error>;
     /// Proposes a command. Returns the index of its log entry and the answer.
@@ -125,6 +127,7 @@ pub struct MetaNode {
     member: OnceLock<Member>,
     boot: watch::Sender<Option<Boot>>,
     open: OpenTxns,
+    hints: LogHints,
     pub(crate) session_handler: OnceLock<SessionHandler>,
     failure: watch::Sender<Option<String>>,
     /// True if the failure is a refusal by the other access nodes.
@@ -178,6 +181,7 @@ impl MetaNode {
             member: OnceLock::new(),
             boot: watch::Sender::new(None),
             open: OpenTxns::default(),
+            hints: LogHints::default(),
             session_handler: OnceLock::new(),
             failure: watch::Sender::new(None),
             is_refused: AtomicBool::new(false),
@@ -572,6 +576,10 @@ impl CatalogWriter for MetaNode {
         self.applied(index, deadline).await
     }
 
+    fn hints(&self) -> &LogHints {
+        &self.hints
+    }
+
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, Error> {
         let image = self.image();
         if image.applied >= index {
@@ -586,7 +594,12 @@ impl CatalogWriter for MetaNode {
         if let Err(reject) = supported {
             return Ok((self.image().applied, Err(reject)));
         }
-        self.member()?.committer.propose(command, deadline).await
+        let answer = self.member()?.committer.propose(command, deadline).await;
+        match &answer {
+            Ok((index, _)) => self.hints.note_entry(*index),
+            Err(_) => self.hints.note_doubt(),
+        }
+        answer
     }
 
     fn begin(&self) -> OpenTxn {

@@ -281,6 +281,8 @@ pub(crate) struct Replicas {
     journaled: BTreeMap<TxnId, BTreeSet<ChunkId>>,
     /// True if the node had chunks at its start.
     pub(crate) has_restarted: bool,
+    /// The latest commit of a transaction that had parts here.
+    pub(crate) latest_commit: Csn,
 }
 
 impl Replicas {
@@ -366,6 +368,7 @@ impl Replicas {
             let removed = lost.into_iter().chain(parts.values().map(|rows| rows.key)).collect();
             return Decided::Aborted { removed };
         };
+        self.latest_commit = self.latest_commit.max(*csn);
         let mut by_chunk: BTreeMap<ChunkId, (Vec<Arc<Rows>>, Vec<PartKey>)> = BTreeMap::new();
         for ((chunk, _), rows) in parts {
             by_chunk.entry(chunk).or_default().0.push(rows);

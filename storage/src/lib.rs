@@ -53,7 +53,7 @@ pub use scan::{
 pub use store::transfer::LineTip;
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,
-    cache::CacheStats,
+    cache::{CacheStats, LruCache},
     check::{CheckReport, Fault},
     contain::quiet_contained_panics,
     disk::{Disk, FileDisk},

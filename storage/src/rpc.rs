@@ -165,13 +165,15 @@ impl Storage for Service {
         let txn: TxnId = required(txn, "txn")?.into();
         let rid = self.addressed(&member, rid)?;
         let witnessed = reservation_requests::find_witnessed(&parts);
-        let parts: Result<Vec<Part>, RpcError> = parts.into_iter().map(part).collect();
+        let parts: Vec<Part> = parts.into_iter().map(part).collect::<Result<_, _>>()?;
+        let last_reservation = parts.iter().rfind(|own| defers_sync && own.rows == 0);
+        let last_reservation = last_reservation.map(|own| (own.spec.chunk, own.number));
         let limit = match deadline_ms {
             0 => PREPARE_TIMEOUT,
             limit => Duration::from_millis(limit.into()).min(PREPARE_TIMEOUT),
         };
         self.require_absent(absent_keys).await?;
-        let preparing = self.node.store().prepare_witnessed(txn, parts?, &witnessed, defers_sync);
+        let preparing = self.node.store().prepare_witnessed(txn, parts, &witnessed, defers_sync);
         let prepared = tokio::time::timeout(limit, preparing).await;
         let prepared = prepared.map_err(|_| {
             let message =
@@ -179,9 +181,16 @@ impl Storage for Service {
             RpcError::new(Code::DeadlineExceeded, message)
         })?;
         prepared.map_err(RpcError::from)?;
+        let store = self.node.store();
+        let vouch = |(chunk, part): (ChunkId, u32)| {
+            let compared_csn = store.vouch_for(txn, chunk, part)?.0;
+            Some(messages::WitnessedPart { chunk: chunk.0, part, compared_csn })
+        };
         Ok(Response::new(messages::PrepareReply {
             rid: Some(rid.into()),
-            boot: self.node.store().boot(),
+            boot: store.boot(),
+            latest_csn: Some(store.latest_commit().0),
+            witnessed: last_reservation.and_then(vouch),
         }))
     }
 

@@ -263,6 +263,11 @@ impl ChunkStore {
         self.inner.boot
     }
 
+    /// Returns the latest commit that has ended a transaction's reservations since the store was opened.
+    pub(crate) fn latest_commit(&self) -> Csn {
+        self.inner.replicas().latest_commit
+    }
+
     /// Applies commits and aborts decided by the Raft log, and ignores unknown transactions. The rows are visible to
     /// scans on return. Blocking for a large transaction.
     pub fn decide(&self, decisions: &[Decision]) -> Result<(), Error> {

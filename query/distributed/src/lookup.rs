@@ -9,6 +9,7 @@
 //! and reports errors.
 
 pub mod keyed_rows;
+mod reply_cache;
 pub mod reservation;
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Instant};
@@ -33,11 +34,15 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::TableId,
     predicate::Test,
-    wire::query::ExecuteReply,
+    wire::query::{ExecuteReply, FragmentMetrics},
 };
 use serde::{Deserialize, Serialize};
 
-use self::reservation::{CarriedReply, CarriedReservation};
+pub use self::reply_cache::LookupCache;
+use self::{
+    reply_cache::{CachedShape, ReplyPlace},
+    reservation::{CarriedReply, CarriedReservation},
+};
 use crate::{
     ChunkScanExec, FragmentCodec, ScanSpec, ScannedChunk, StatementContext,
     failover::hedge::{Slow, silent, slow},
@@ -59,6 +64,7 @@ pub struct LookupShape {
     table: TableId,
     /// Columns of the rows.
     pub schema: SchemaRef,
+    cached: CachedShape,
 }
 
 /// The rows that one execution asks for.
@@ -106,7 +112,7 @@ impl LookupShape {
             plan = Arc::new(ProjectionExec::try_new(keys, plan)?);
         }
         let plan = physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec)?;
-        Ok(Self { plan, table, schema })
+        Ok(Self { plan, table, schema, cached: CachedShape::default() })
     }
 
     /// Returns the wanted rows of a fragment's chunks; `None` if they are too many.
@@ -117,6 +123,41 @@ impl LookupShape {
         wanted: WantedRows,
         reservation: Option<Box<CarriedReservation>>,
     ) -> Result<Option<RecordBatch>, RpcError> {
+        let place = match statement.lookups.as_ref().filter(|_| reservation.is_none()) {
+            Some(cache) => cache.place_of(&self.cached, &wanted, fragment, &statement.snapshot)?,
+            None => None,
+        };
+        let reply = match place.as_ref().and_then(ReplyPlace::find) {
+            Some(cached) => cached,
+            None => {
+                let reply =
+                    Box::pin(self.ask_for(statement, fragment, wanted, reservation)).await?;
+                place.into_iter().for_each(|place| place.keep(&reply));
+                reply
+            }
+        };
+        let ExecuteReply { header, body, metrics, .. } = reply;
+        if header.is_empty() {
+            return Ok(None);
+        }
+        let rows = decode_rows(header, body, &self.schema).map_err(internal)?;
+        let database = statement.snapshot.image.catalog.database_id();
+        statement.statistics.count_in_table(database, self.table, |table| table.scans += 1);
+        let metrics = metrics.unwrap_or_else(|| FragmentMetrics {
+            rows: rows.num_rows() as u64,
+            ..FragmentMetrics::default()
+        });
+        count_reads(&statement.statistics, database, Some(self.table), &metrics);
+        Ok(Some(rows))
+    }
+
+    async fn ask_for(
+        &self,
+        statement: &StatementContext,
+        fragment: &Fragment,
+        wanted: WantedRows,
+        reservation: Option<Box<CarriedReservation>>,
+    ) -> Result<ExecuteReply, RpcError> {
         let scanned = |ScanChunk { id, time, last, .. }: &ScanChunk| ScannedChunk {
             id: *id,
             time: *time,
@@ -128,17 +169,9 @@ impl LookupShape {
         let encoded =
             EncodedFragment { version: crate::PLAN_VERSION, plan: self.plan.clone(), scan_rows };
         let asking = ask_replicas(statement, fragment, &encoded, reservation);
-        let reply = tokio::time::timeout_at(statement.deadline.into(), asking).await;
-        let ExecuteReply { header, body, metrics, .. } = reply.map_err(|_| out_of_time())??;
-        if header.is_empty() {
-            return Ok(None);
-        }
-        let database = statement.snapshot.image.catalog.database_id();
-        statement.statistics.count_in_table(database, self.table, |table| table.scans += 1);
-        if let Some(metrics) = &metrics {
-            count_reads(&statement.statistics, database, Some(self.table), metrics);
-        }
-        decode_rows(header, body, &self.schema).map(Some).map_err(internal)
+        tokio::time::timeout_at(statement.deadline.into(), asking)
+            .await
+            .map_err(|_| out_of_time())?
     }
 }
 
@@ -225,6 +258,9 @@ async fn ask(
     await_own_parts(statement, fragment).await;
     let mut reply = LOOK_UP.call(&statement.channels, &node.rpc, request).await?;
     if let Some(writer) = writer {
+        if reply.found.is_some() {
+            statement.catalog.hints().note_prepared(reply.prepared.as_ref());
+        }
         // The writer may have given up.
         writer.send(CarriedReply { prepared: reply.prepared, found: reply.found.take() }).ok();
     }

@@ -15,7 +15,7 @@ use hypertide_runtime::{
 use hypertide_storage::ScanShortcuts;
 
 use super::{LatencyTracker, PlanAttempt, PlanRecorder, SnapshotLease, Suspects, TableUses};
-use crate::Snapshot;
+use crate::{Snapshot, lookup::LookupCache};
 
 /// Facts about the statement that its execution nodes need; an extension of the session configuration.
 #[derive(Clone)]
@@ -64,6 +64,8 @@ pub struct StatementContext {
     pub shortcuts: ScanShortcuts,
     /// True if the statement uses the plan cache.
     pub caches_plans: bool,
+    /// `None` if its lookups must reach data nodes.
+    pub lookups: Option<Arc<LookupCache>>,
     /// Trace id: names the statement in the logs of all nodes.
     pub trace: String,
 }

@@ -39,6 +39,7 @@ pub(crate) mod sequences;
 mod server_access;
 mod session_functions;
 mod session_schema;
+mod shared_barrier;
 pub(crate) mod sizes;
 mod staging;
 pub(crate) mod statement_cache;
@@ -73,6 +74,7 @@ use hypertide_write::{
 pub use notice::Notice;
 pub use prepared::Prepared;
 use sequences::TakenValues;
+use shared_barrier::SharedBarrier;
 use statement_cache::named::NamedStatements;
 use table_locks::DdlFences;
 use transaction_block::TransactionBlock;
@@ -97,6 +99,7 @@ pub struct Session {
     /// Log index of the session's last change, for `hypertide.read_consistency = session`.
     pub(crate) last_index: u64,
     barriers: BarrierCoverage,
+    shared_barrier: Option<SharedBarrier>,
     /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
     backend: Option<Arc<Backend>>,
     tally: statistics::SessionTally,
@@ -169,6 +172,7 @@ impl Session {
             removals_hash: 0,
             last_index: 0,
             barriers: BarrierCoverage::default(),
+            shared_barrier: None,
             backend: None,
             tally: statistics::SessionTally::default(),
             _counted: metrics::CountedSession::open(),
@@ -201,6 +205,7 @@ impl Session {
     /// Notes that a statement begins.
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
+        self.end_shared_barrier();
         self.tally.begin_statement(self.block.is_explicit());
         self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
         self.limit_waits();

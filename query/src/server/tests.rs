@@ -45,6 +45,10 @@ impl CatalogWriter for LaggingCatalog {
         self.current.barrier(deadline).await.map(|_| self.advance())
     }
 
+    fn hints(&self) -> &hypertide_meta::LogHints {
+        self.current.hints()
+    }
+
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, Error> {
         if self.image().applied < index {
             self.current.applied(index, deadline).await?;

@@ -17,7 +17,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Rid, TxnId},
     version::ClusterVersion,
-    wire::storage::{DecideRequest, KeyLookup, Part, PrepareRequest},
+    wire::storage::{DecideRequest, KeyLookup, Part, PrepareReply, PrepareRequest},
 };
 use hypertide_runtime::Error;
 
@@ -41,8 +41,7 @@ pub(crate) struct Delivery {
     /// Chunk and number of each part.
     pub(crate) numbers: Vec<(ChunkId, u32)>,
     pub(crate) sync: SyncRequest,
-    /// The boot of the data node, if it has accepted the parts.
-    pub(crate) outcome: Result<u64, Refused>,
+    pub(crate) outcome: Result<PrepareReply, Refused>,
 }
 
 /// Reason why a disk has not accepted parts.
@@ -78,12 +77,12 @@ pub(crate) struct Shipment {
     pub(crate) sync: SyncRequest,
 }
 
-/// Sends parts to one disk, and returns the boot of its node.
+/// Sends parts to one disk.
 pub(crate) async fn prepare(
     context: &WriteContext,
     shipment: Shipment,
     deadline: Instant,
-) -> Result<u64, Refused> {
+) -> Result<PrepareReply, Refused> {
     let rid = shipment.rid;
     let deadline = deadline.min(Instant::now() + PREPARE_TIMEOUT);
     let image = context.catalog.image();
@@ -160,15 +159,16 @@ async fn send(
     address: &str,
     request: PrepareRequest,
     deadline: Instant,
-) -> Result<u64, RpcError> {
+) -> Result<PrepareReply, RpcError> {
     let rid = request.rid;
     let call = PREPARE.call(&context.channels, address, request);
     let answer = tokio::time::timeout(left(deadline), call).await;
-    let reply = answer
-        .map_err(|_| RpcError::new(Code::DeadlineExceeded, "no response before the deadline"))?
-        .map_err(RpcError::from)?;
+    let answer = answer
+        .map_err(|_| RpcError::new(Code::DeadlineExceeded, "no response before the deadline"))?;
+    context.catalog.hints().note_prepared(answer.as_ref().ok());
+    let reply = answer.map_err(RpcError::from)?;
     if reply.rid == rid {
-        return Ok(reply.boot);
+        return Ok(reply);
     }
     Err(RpcError::new(Code::WrongNode, "the data node answered with another disk"))
 }

@@ -76,7 +76,7 @@ impl PlaceClaims {
             is_probe: false,
         };
         let call = CLAIM.call(&self.context.channels, &address, request);
-        Ok(call_within(wait + CALL_TIMEOUT, call).await?.into())
+        Ok(ask_about_holders(&self.context, wait, call).await?.into())
     }
 
     /// Claims the first `count` rows that no other transaction holds, and returns their positions. With `skips_changed`, a row
@@ -100,7 +100,7 @@ impl PlaceClaims {
             skips_changed,
         };
         let call = CLAIM_FREE.call(&self.context.channels, &address, request);
-        let reply = call_within(CALL_TIMEOUT, call).await?;
+        let reply = ask_about_holders(&self.context, Duration::ZERO, call).await?;
         self.has_skipped_range |= reply.has_skipped_range;
         Ok(reply.rows)
     }
@@ -171,7 +171,19 @@ pub(super) async fn probe_places(
         wait_ms: 0,
         is_probe: true,
     };
-    Ok(call_within(CALL_TIMEOUT, CLAIM.call(&context.channels, &address, request)).await?.into())
+    let call = CLAIM.call(&context.channels, &address, request);
+    Ok(ask_about_holders(context, Duration::ZERO, call).await?.into())
+}
+
+/// Runs a call whose answer tells of other transactions, and which may `wait` for them.
+async fn ask_about_holders<T>(
+    context: &WriteContext,
+    wait: Duration,
+    call: impl Future<Output = Result<T, impl Into<RpcError>>>,
+) -> Result<T, RpcError> {
+    let answer = call_within(wait + CALL_TIMEOUT, call).await;
+    context.catalog.hints().note_doubt();
+    answer
 }
 
 async fn keep_renewing(context: Arc<WriteContext>, rid: Rid, owner: ClaimOwner) {

@@ -25,6 +25,8 @@ pub enum WriteAssumption {
     FoundRows,
     /// It assigns each unique key its old value.
     SameKeys,
+    /// The first replica vouches for its reservation. It does not if it has just restarted, or runs an older release.
+    Witness,
 }
 
 type SkippedWrites = BTreeMap<(TableId, WriteAssumption), u32>;

@@ -18,7 +18,7 @@ use std::{
 use async_trait::async_trait;
 use hypertide_distributed::TableUses;
 use hypertide_meta::{
-    Answer, CatalogWriter, Error as MetaError, Image, OpenTxn,
+    Answer, CatalogWriter, Error as MetaError, Image, LogHints, OpenTxn,
     catalog::{
         Catalog, Command, CommitRecord, LastIds, LockMode, Outcome, Reject, StagedChange,
         StagedCommit, Table, ValueEffect,
@@ -372,6 +372,10 @@ impl CatalogWriter for StagedCatalog {
     async fn barrier(&self, deadline: Instant) -> Result<Arc<Image>, MetaError> {
         let seen = self.see(self.replicated.barrier(deadline).await?).map_err(conflict)?;
         Ok(seen.staged)
+    }
+
+    fn hints(&self) -> &LogHints {
+        self.replicated.hints()
     }
 
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, MetaError> {

@@ -171,7 +171,7 @@ impl FilterName {
 pub struct CacheStats {
     /// Entries found in the cache.
     pub hits: u64,
-    /// Entries that had to be read from a file.
+    /// Entries that had to be read from their source.
     pub misses: u64,
     /// Size of the entries, in bytes.
     pub bytes: usize,
@@ -198,14 +198,14 @@ struct CacheState<K, V> {
 
 /// Values in memory; the least recently used are dropped first.
 #[derive(Debug)]
-pub(crate) struct LruCache<K, V> {
+pub struct LruCache<K, V> {
     limit: usize,
     state: Mutex<CacheState<K, V>>,
 }
 
 impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     /// Creates a cache of at most `limit` bytes.
-    pub(crate) fn new(limit: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         let (entries, order) = Default::default();
         Self {
             limit,
@@ -222,7 +222,8 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn get(&self, name: &K) -> Option<V> {
+    /// Returns a value, and counts that as a use.
+    pub fn get(&self, name: &K) -> Option<V> {
         let mut state = self.lock();
         state.clock += 1;
         let CacheState { entries, clock, stats, .. } = &mut *state;
@@ -236,7 +237,7 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     }
 
     /// Adds a value that takes about `bytes` of memory, unless it is too large for the budget.
-    pub(crate) fn put(&self, name: K, value: V, bytes: usize) {
+    pub fn put(&self, name: K, value: V, bytes: usize) {
         let bytes = bytes + ENTRY_BYTES;
         if bytes > self.limit / SHARE {
             return;
@@ -286,7 +287,8 @@ impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
         drop(state);
     }
 
-    pub(crate) fn stats(&self) -> CacheStats {
+    /// Returns its counters.
+    pub fn stats(&self) -> CacheStats {
         self.lock().stats
     }
 }

@@ -73,7 +73,7 @@ impl ChunkStore {
 
     /// Returns a commit up to which none conflicts with a pending reservation; `None` if a restart may have taken that of another
     /// holder, which only the other replicas would know.
-    pub fn vouch_for(&self, txn: TxnId, chunk: ChunkId, number: u32) -> Option<Csn> {
+    pub(crate) fn vouch_for(&self, txn: TxnId, chunk: ChunkId, number: u32) -> Option<Csn> {
         let replicas = self.inner.replicas();
         if replicas.has_restarted && self.inner.opened.elapsed() < RESTART_DOUBT_TIME {
             return None;

@@ -98,7 +98,10 @@ impl Session {
         let mut attempts = 0;
         loop {
             // Simple expressions take no read barrier, but must find all that the client has created.
-            let image = self.snapshot().await?.image;
+            let image = match self.has_shared_barrier() {
+                true => self.engine.catalog.image(),
+                false => self.snapshot().await?.image,
+            };
             let is_repetition =
                 identified.as_mut().is_some_and(|writes| writes.detect_repetition(&image.catalog));
             let statement = self.begin_calling_statement();

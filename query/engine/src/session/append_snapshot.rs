@@ -44,7 +44,7 @@ impl Session {
             if input.is_some_and(|input| input.consumed <= covered || Some(input.batch) == batch) {
                 self.engine.catalog.applied(self.last_index, deadline).await?
             } else {
-                let image = self.engine.catalog.barrier(deadline).await?;
+                let image = self.newest_image().await?;
                 self.barriers.covered = input.map_or(covered, |input| input.received);
                 image
             };

@@ -13,7 +13,7 @@ use datafusion::{
         runtime_env::RuntimeEnv,
     },
 };
-use hypertide_distributed::{LatencyTracker, SnapshotLeases, Suspects};
+use hypertide_distributed::{LatencyTracker, SnapshotLeases, Suspects, lookup::LookupCache};
 use hypertide_meta::{CatalogWriter, catalog::DatabaseId};
 use hypertide_planner::context::{PlannerSetup, runtime_env};
 use hypertide_proto::client::Channels;
@@ -61,11 +61,18 @@ pub struct EngineConfig {
     pub memory_bytes: usize,
     /// Longest time that a read barrier, a prepare or a commit may take.
     pub commit_deadline: Duration,
+    /// Age up to which the statements of a routine share a read barrier.
+    pub barrier_sharing_time: Duration,
 }
 
 impl Default for EngineConfig {
     fn default() -> Self {
-        Self { dir: None, memory_bytes: 2 << 30, commit_deadline: Duration::from_secs(30) }
+        Self {
+            dir: None,
+            memory_bytes: 2 << 30,
+            commit_deadline: Duration::from_secs(30),
+            barrier_sharing_time: Duration::from_millis(10),
+        }
     }
 }
 
@@ -90,6 +97,8 @@ pub struct Engine {
     pub planner: Arc<PlannerSetup>,
     /// Statements by their shapes.
     pub statements: Arc<StatementCache>,
+    /// Replies of data nodes to lookups.
+    pub lookups: Arc<LookupCache>,
     /// A bit for each of the last eight read barriers of cached queries, set if it found the local catalog outdated.
     pub outdated_barriers: Arc<AtomicU8>,
     /// The definitions with which the entries of caches were bound.
@@ -181,6 +190,7 @@ impl Engine {
             WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
         let engine = Self {
             admission: Arc::new(AdmissionQueue::new(config.memory_bytes, cores())),
+            lookups: Arc::new(LookupCache::new(config.memory_bytes)),
             temp_files: Arc::new(TempFiles::new(Arc::clone(&runtime), config.dir.clone())),
             _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
             locks,

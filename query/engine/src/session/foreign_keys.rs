@@ -280,12 +280,16 @@ impl Session {
     }
 
     /// Returns a context that reads the newest rows, even in REPEATABLE READ, and the transaction's own changes of these tables.
+    /// `side` is the one whose changes it checks.
     pub(crate) async fn frame_for_keys(
         &mut self,
         writer: &mut Writer,
+        side: ChangedSide,
         tables: &[TableId],
     ) -> Result<Frame, Error> {
-        let mut image = writer.context().catalog.barrier(self.commit_deadline()).await?;
+        // The catalog that has granted the lock of a removed key has all its children. A load may name the parents of a moment ago.
+        let may_share = side == ChangedSide::Parent || self.routines.scope.is_some();
+        let mut image = self.pass_barrier(writer.context().catalog.as_ref(), may_share).await?;
         let mut own = None;
         if tables.iter().any(|table| writer.has_changed(*table)) {
             image = Box::pin(writer.follow_chunks(self.commit_deadline())).await?;

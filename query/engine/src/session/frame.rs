@@ -49,6 +49,8 @@ const HASH_JOINS: &str = "enable_hashjoin";
 const IN_MEMORY_JOINS: &str = "hypertide.enable_in_memory_joins";
 /// Setting that turns off the plan cache and the statement cache.
 pub(super) const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
+/// Setting that turns off the lookup cache.
+const LOOKUP_CACHE: &str = "hypertide.enable_lookup_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
 /// Setting that turns off the indexes of ordinary tables.
@@ -150,6 +152,7 @@ impl Frame {
                 filter_cache: settings.on(FILTER_CACHE),
             },
             caches_plans: settings.on(PLAN_CACHE),
+            lookups: settings.on(LOOKUP_CACHE).then(|| Arc::clone(&engine.lookups)),
             trace: Uuid::new_v4().simple().to_string(),
         };
         let mut ctx = QueryContext::new(&engine.planner, statement);

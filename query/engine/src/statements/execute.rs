@@ -392,6 +392,7 @@ impl Session {
         if self.status() == TransactionStatus::Failed {
             self.fail();
         }
+        self.end_shared_barrier();
         // Boxed, since every message of a client would otherwise copy the large state of a commit several times.
         let ended = Box::pin(transaction::end(self)).await;
         self.release_unused_locks().await;

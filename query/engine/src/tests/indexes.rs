@@ -21,6 +21,8 @@ fn start() -> (Cluster, Session) {
     let cluster = Cluster::start(1);
     let mut session = cluster.session();
     for sql in [
+        // A repeated query must reach the index again.
+        "SET hypertide.enable_lookup_cache = off",
         "CREATE TABLE t (id int PRIMARY KEY, mail text, team bigint, code char(8), gone bool)",
         &format!(
             "INSERT INTO t SELECT n, 'M' || k, k % 1000, k, false \

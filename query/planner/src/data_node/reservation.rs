@@ -33,12 +33,9 @@ static NEXT_CLAIM: AtomicU64 = AtomicU64::new(u64::MAX);
 /// The parts that a lookup has to prepare.
 pub(super) struct DueReservation {
     prepare: PrepareRequest,
-    txn: TxnId,
-    /// The chunk and the number of the part that the node has made.
-    chunk: ChunkId,
-    number: u32,
     found: FoundPart,
-    _claim: Option<LookupClaim>,
+    /// Set if the node has chosen among the free rows.
+    claim: Option<LookupClaim>,
 }
 
 /// Keeps other lookups from choosing the same free rows, until it is dropped.
@@ -90,17 +87,22 @@ impl FragmentRunner {
         (part.payload, part.decoded_bytes) = (encoded.payload, encoded.decoded_bytes);
         let places = tombstone.touched.expect("it lists its places");
         let found = FoundPart { hash: part.hash.clone(), places, compared_csn: 0 };
-        Ok(Some(DueReservation { number: part.part, prepare, txn, chunk, found, _claim: claim }))
+        Ok(Some(DueReservation { prepare, found, claim }))
     }
 }
 
 impl DueReservation {
     /// Prepares the parts. After a refusal the writer reserves the rows by itself, and then learns the reason.
     pub(super) async fn make(self, node: &Arc<DataNode>) -> (Option<PrepareReply>, FoundPart) {
-        let prepared = node.prepare(self.prepare).await.ok();
-        let compared =
-            prepared.and_then(|_| node.store().vouch_for(self.txn, self.chunk, self.number));
-        (prepared, FoundPart { compared_csn: compared.map_or(0, |csn| csn.0), ..self.found })
+        let mut prepared = node.prepare(self.prepare).await.ok();
+        if let Some(reply) = &mut prepared
+            && self.claim.is_some()
+        {
+            reply.latest_csn = None;
+        }
+        // The part that the node has made is the last one.
+        let compared_csn = prepared.and_then(|own| own.witnessed).map_or(0, |own| own.compared_csn);
+        (prepared, FoundPart { compared_csn, ..self.found })
     }
 }
 

@@ -54,6 +54,7 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
     Known("hypertide.enable_in_memory_joins", "on", Kind::Bool),
     Known("hypertide.enable_indexes", "on", Kind::Bool),
+    Known("hypertide.enable_lookup_cache", "on", Kind::Bool),
     Known("hypertide.enable_plan_cache", "on", Kind::Bool),
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
     Known("hypertide.enable_statistics", "on", Kind::Bool),

@@ -49,6 +49,7 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("hypertide.enable_hedged_reads", "Sends a slow fragment to a second replica."),
         ("hypertide.enable_in_memory_joins", "Lets joins on the access node run without spilling."),
         ("hypertide.enable_indexes", "Lets scans of ordinary tables use their keys and indexes."),
+        ("hypertide.enable_lookup_cache", "Answers a repeated lookup at the access node while its table is unchanged."),
         ("hypertide.enable_plan_cache", "Reuses the plans of earlier statements."),
         ("hypertide.enable_pushdown", "Runs filters, aggregates and joins on data nodes."),
         ("hypertide.enable_statistics", "Lets the planner sample tables and order joins by their rows."),

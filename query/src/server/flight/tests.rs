@@ -230,6 +230,10 @@ impl CatalogWriter for HeldCommits {
         self.catalog.barrier(deadline).await
     }
 
+    fn hints(&self) -> &hypertide_meta::LogHints {
+        self.catalog.hints()
+    }
+
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, MetaError> {
         self.catalog.applied(index, deadline).await
     }

@@ -49,6 +49,10 @@ impl CatalogWriter for LaggingCatalog {
         Ok(self.image())
     }
 
+    fn hints(&self) -> &hypertide_meta::LogHints {
+        self.log.hints()
+    }
+
     async fn applied(&self, _: u64, deadline: Instant) -> Result<Arc<Image>, MetaError> {
         self.barrier(deadline).await
     }

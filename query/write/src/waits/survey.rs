@@ -291,6 +291,8 @@ impl WaitRegistry {
                 Err(error) => _ = survey.silent.insert(node, error),
             }
         }
+        // A session that has gone on may have committed.
+        self.catalog.hints().note_doubt();
         survey
     }
 

@@ -170,8 +170,9 @@ impl Writer {
     /// Waits for one delivery and records its result.
     pub(super) async fn join_one(&mut self) {
         match self.under_way.join_next().await {
-            Some(Ok(Delivery { rid, numbers, sync, outcome: Ok(boot) })) => {
-                self.note_sync(rid, sync, boot, !numbers.is_empty());
+            Some(Ok(Delivery { rid, numbers, sync, outcome: Ok(reply) })) => {
+                self.note_sync(rid, sync, reply.boot, !numbers.is_empty());
+                self.trailing.note_witness(rid, reply.witnessed);
                 for (chunk, number) in numbers {
                     if let Some(share) = self.shares.get_mut(&chunk) {
                         share.acks.entry(rid).or_default().insert(number);

@@ -54,6 +54,10 @@ impl CatalogWriter for Lossy {
         self.inner.barrier(deadline).await
     }
 
+    fn hints(&self) -> &hypertide_meta::LogHints {
+        self.inner.hints()
+    }
+
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, MetaError> {
         self.inner.applied(index, deadline).await
     }

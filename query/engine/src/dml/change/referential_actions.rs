@@ -157,7 +157,7 @@ impl RemovedKeys {
         session: &mut Session,
         writer: &mut Writer,
     ) -> Result<(), Error> {
-        let frame = session.frame_for_keys(writer, &[self.id.child]).await?;
+        let frame = session.frame_for_keys(writer, ChangedSide::Parent, &[self.id.child]).await?;
         let link = self.link_in(&frame)?;
         let mut portions = self.log.joined();
         while let Some(rows) = portions.try_next().await? {
@@ -240,7 +240,7 @@ impl RemovedKeys {
         writer: &mut Writer,
     ) -> Result<Frame, Error> {
         session.locks.lock_for_write(self.id.child).await?;
-        session.engine.catalog.barrier(session.commit_deadline()).await?;
+        session.pass_barrier(writer.context().catalog.as_ref(), true).await?;
         let image = Box::pin(writer.follow_chunks(session.commit_deadline())).await?;
         let snapshot = Snapshot { own: writer.written(), ..session.snapshot_of(image) };
         session.frame_of(snapshot)

@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use hypertide_meta::{
-    Answer, CatalogWriter, Error as MetaError, Image, OpenTxn,
+    Answer, CatalogWriter, Error as MetaError, Image, LogHints, OpenTxn,
     catalog::{CatalogScope, Command, DatabaseId, TempSchemaId},
 };
 use hypertide_proto::{ids::ClusterId, wire::meta::StatusReply};
@@ -68,6 +68,10 @@ impl CatalogWriter for ScopedCatalog {
 
     async fn barrier(&self, deadline: Instant) -> Result<Arc<Image>, MetaError> {
         Ok(self.scoped(self.images.replicated.barrier(deadline).await?))
+    }
+
+    fn hints(&self) -> &LogHints {
+        self.images.replicated.hints()
     }
 
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, MetaError> {

@@ -64,7 +64,7 @@ impl KeyCheck {
         let is_cached = !writer.has_changed(parent) && !writer.context().has_staged_ddl();
         let mut held = BTreeSet::new();
         loop {
-            let frame = session.frame_for_keys(writer, &read).await?;
+            let frame = session.frame_for_keys(writer, self.side, &read).await?;
             let image = &frame.snapshot.image;
             let Some(link) = image.catalog.foreign_key(self.id) else { return Ok(()) };
             let found = match is_cached {
@@ -144,7 +144,7 @@ pub(super) async fn warn_of_newer_keys(
     {
         return Ok(());
     }
-    let newest = session.frame_for_keys(writer, &[parent]).await?;
+    let newest = session.frame_for_keys(writer, ChangedSide::Child, &[parent]).await?;
     let Some(link) = newest.snapshot.image.catalog.foreign_key(id) else { return Ok(()) };
     let older = session.frame_of(Snapshot { csn, ..newest.snapshot.clone() })?;
     let seen = find_parent_keys(&older, link, Some(keys)).await?;

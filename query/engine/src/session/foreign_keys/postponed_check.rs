@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use hypertide_meta::catalog::ForeignKeyId;
 use hypertide_runtime::Error;
 use hypertide_write::{
-    references::{KeyValues, NotedKeys},
+    references::{ChangedSide, KeyValues, NotedKeys},
     writer::Writer,
 };
 
@@ -83,7 +83,7 @@ impl Session {
         if unknown.count() == 0 {
             return Ok(true);
         }
-        let frame = self.frame_for_keys(writer, &[]).await?;
+        let frame = self.frame_for_keys(writer, ChangedSide::Child, &[]).await?;
         let newest = &frame.snapshot.image;
         let Some(link) = newest.catalog.foreign_key(id) else { return Ok(false) };
         let found = find_and_cache(&frame, link, &unknown).await?;

@@ -44,7 +44,7 @@ impl Session {
         Ok(match self.settings.get("hypertide.read_consistency") {
             Some("local") => catalog.image(),
             Some("session") => catalog.applied(self.last_index, deadline).await?,
-            _ => catalog.barrier(deadline).await?,
+            _ => self.newest_image().await?,
         })
     }
 
@@ -53,7 +53,7 @@ impl Session {
     pub(crate) async fn fresh_snapshot(&mut self) -> Result<Snapshot, Error> {
         // The query of a cursor may lock rows.
         self.current.is_query = false;
-        let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
+        let image = self.newest_image().await?;
         self.snapshot_with_own_rows(image).await
     }
 
@@ -61,7 +61,7 @@ impl Session {
     /// snapshot before it has sent them.
     pub(crate) async fn snapshot_for_keys(&mut self) -> Result<Snapshot, Error> {
         self.current.is_query = false;
-        let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
+        let image = self.newest_image().await?;
         match self.block.writer().is_none_or(|writer| writer.may_change_beside_buffer(&image)) {
             true => Ok(self.snapshot_of(image)),
             false => self.snapshot_with_own_rows(image).await,

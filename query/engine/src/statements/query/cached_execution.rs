@@ -130,9 +130,7 @@ impl CachedExecution<'_> {
     async fn run(&self, session: &mut Session) -> Result<(Frame, CachedRows), Error> {
         // An early start would fix the snapshot of the transaction before its barrier.
         if session.repeats_reads() {
-            let frame = session.frame().await?;
-            let rows = self.start(&frame).await;
-            return Ok((frame, rows));
+            return self.run_after_barrier(session).await;
         }
         let local = session.local_snapshot();
         let applied = local.image.applied;
@@ -140,6 +138,9 @@ impl CachedExecution<'_> {
             session.block.writer().is_none_or(|writer| writer.is_readable_in(&local.image));
         if !has_own_rows && self.query.program.is_some() {
             return Box::pin(self.run_beside_buffer(session)).await;
+        }
+        if session.routines.scope.is_some() && session.has_shared_barrier() {
+            return self.run_after_barrier(session).await;
         }
         // Beside writers, many barriers find nothing new by chance, and each wrong guess runs the query twice.
         let was_calm = session.engine.outdated_barriers.load(Ordering::Relaxed) == 0;
@@ -163,6 +164,12 @@ impl CachedExecution<'_> {
             return Ok(confirmed);
         }
         let frame = session.frame_of(snapshot)?;
+        let rows = self.start(&frame).await;
+        Ok((frame, rows))
+    }
+
+    async fn run_after_barrier(&self, session: &mut Session) -> Result<(Frame, CachedRows), Error> {
+        let frame = session.frame().await?;
         let rows = self.start(&frame).await;
         Ok((frame, rows))
     }

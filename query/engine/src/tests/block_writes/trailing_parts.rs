@@ -1,5 +1,7 @@
 //! Reservations that only the first replica holds when their statement ends.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::must;
 use crate::{Session, tests::cluster::Cluster};
 
@@ -135,4 +137,82 @@ fn holders_of_a_shared_lock_all_commit_their_changes_of_other_rows() {
     };
     std::thread::scope(|scope| (2..8).for_each(|id| _ = scope.spawn(move || work(id))));
     assert_eq!(must(&cluster, &mut session, "SELECT sum(n) FROM t"), "sum\n150\nSELECT 1\n");
+}
+
+#[test]
+fn new_keys_and_upserts_trail_too() {
+    let cluster = Cluster::start(3);
+    let mut session = create(&cluster, "dn1");
+    must(&cluster, &mut session, "BEGIN");
+    for (sql, lacking) in [
+        ("INSERT INTO t VALUES (201, 'm201', 1)", 1),
+        ("INSERT INTO t VALUES (202, 'm202', 1), (203, 'm203', 1)", 2),
+        ("INSERT INTO t VALUES (204, 'm204', 1) ON CONFLICT DO NOTHING", 3),
+        ("SELECT sum(n) FROM t", 0),
+        // After a query, the row travels with its reservation.
+        ("INSERT INTO t VALUES (205, 'm205', 1)", 2),
+        ("SELECT n FROM t WHERE mail = 'm205'", 2),
+    ] {
+        must(&cluster, &mut session, sql);
+        assert_eq!(count_lacking(&session), 2 * lacking, "{sql}");
+    }
+    assert_held(&cluster, "INSERT INTO t VALUES (205, 'other', 0)");
+    assert_held(&cluster, "INSERT INTO t VALUES (300, 'm205', 0)");
+    let backlog = (301..450).map(|id| {
+        must(&cluster, &mut session, &format!("INSERT INTO t VALUES ({id}, NULL, 0)"));
+        count_lacking(&session)
+    });
+    assert_eq!(backlog.max(), Some(2 * 64));
+    // The first upsert finds that its key is not new.
+    let upsert = |id| format!("INSERT INTO t VALUES ({id}) ON CONFLICT (id) DO UPDATE SET n = 10");
+    for sql in [&upsert(1), "COMMIT", "BEGIN", &upsert(2)] {
+        must(&cluster, &mut session, sql);
+    }
+    assert_eq!(count_lacking(&session), 2);
+    assert_held(&cluster, &upsert(2));
+    must(&cluster, &mut session, "COMMIT");
+    let sums = must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t");
+    assert_eq!(sums, "count|sum\n354|25\nSELECT 1\n");
+}
+
+#[test]
+fn a_new_key_outlasts_the_first_replica() {
+    let mut cluster = Cluster::start(0);
+    let first = cluster.start_node_apart("first", 0);
+    cluster.add_node("second");
+    let mut session = create(&cluster, "first");
+    for sql in ["BEGIN", "INSERT INTO t VALUES (201, 'm201', 1)"] {
+        must(&cluster, &mut session, sql);
+    }
+    assert_eq!(count_lacking(&session), 1);
+    drop(first);
+    // It waits until the dead replica has left.
+    must(&cluster, &mut cluster.session(), "UPDATE t SET n = 10 WHERE id = 3");
+    assert_held(&cluster, "INSERT INTO t VALUES (202, 'm201', 100)");
+    must(&cluster, &mut session, "COMMIT");
+    let sums = must(&cluster, &mut session, "SELECT count(*), sum(n) FROM t");
+    assert_eq!(sums, "count|sum\n201|11\nSELECT 1\n");
+}
+
+#[test]
+fn rows_that_have_moved_to_a_file_do_not_trail() {
+    let cluster = Cluster::with_memory(2, 8 << 20);
+    let mut session = create(&cluster, "dn1");
+    for sql in ["CREATE TABLE wide (id int PRIMARY KEY, data text)", "BEGIN"] {
+        must(&cluster, &mut session, sql);
+    }
+    let mut kept_bytes = 0;
+    let spooling = (0..60).find(|id| {
+        let data = (0..5000).map(|at| format!("{:016x}", xxh3_64_with_seed(&[*id], at)));
+        must(&cluster, &mut session, "SELECT n FROM t WHERE id = 1");
+        must(
+            &cluster,
+            &mut session,
+            &format!("INSERT INTO wide VALUES ({id}, '{}')", data.collect::<String>()),
+        );
+        let now = session.block.writer().unwrap().footprint().kept_bytes;
+        std::mem::replace(&mut kept_bytes, now) > now
+    });
+    assert!(spooling.is_some());
+    assert_eq!(count_lacking(&session), 0);
 }

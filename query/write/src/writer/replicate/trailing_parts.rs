@@ -23,17 +23,19 @@ use hypertide_distributed::PartsInTransit;
 use hypertide_meta::catalog::Catalog;
 use hypertide_proto::{
     deferred_sync::SyncRequest,
-    ids::{ChunkId, Csn, NodeId, Rid, TxnId},
+    ids::{ChunkId, Csn, NodeId, Rid, TableId, TxnId},
     version::ClusterVersion,
-    wire::storage::Part,
+    wire::storage::{Part, WitnessedPart},
 };
+use hypertide_runtime::Error;
 use tokio::{sync::watch, task::JoinSet};
 
 use super::wire_part;
 use crate::{
     deliver::{Shipment, prepare},
+    refusal_backoff::WriteAssumption,
     write_context::WriteContext,
-    writer::{RENEWAL_PATIENCE, Share, Writer},
+    writer::{Members, RENEWAL_PATIENCE, Share, Writer},
 };
 
 /// Time for which parts wait for another request of their transaction.
@@ -48,6 +50,8 @@ pub(in crate::writer) const TRAILING_PARTS_MAX: usize = 64;
 pub(in crate::writer) struct TrailingParts {
     trails: BTreeMap<(ChunkId, Rid), PartTrail>,
     tasks: JoinSet<()>,
+    /// The latest reservation for which a replica has vouched.
+    witnessed: Option<(Rid, WitnessedPart)>,
 }
 
 /// The parts of one chunk for one replica.
@@ -82,6 +86,10 @@ impl TrailingParts {
         if !self.is_empty() {
             *self = Self::default();
         }
+    }
+
+    pub(super) fn note_witness(&mut self, rid: Rid, part: Option<WitnessedPart>) {
+        self.witnessed = part.map(|part| (rid, part)).or(self.witnessed);
     }
 
     /// Returns true if a replica has all parts that the transaction reads, or gets the rest in the background.
@@ -183,29 +191,68 @@ impl TrailingTask {
 }
 
 impl Writer {
-    /// Lets the last part of a chunk trail, which only its `first` replica holds. That one has `compared` it up to a commit, or with
-    /// 0 does not vouch for it. Returns false if the statement has to wait for the other replicas.
+    /// Waits until every competitor meets the new parts. They trail if their only reservation is the `lone` one, whose chunk was
+    /// [current](Self::can_ask_for_rows) before.
+    pub(in crate::writer) async fn cover_or_trail(
+        &mut self,
+        table: TableId,
+        lone: Option<(ChunkId, u32)>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if let Some((chunk, number)) = lone.filter(|(chunk, _)| self.saves_requests(*chunk))
+            && self.context.backoff.admit_write(table, WriteAssumption::Witness)
+        {
+            self.trailing.witnessed = None;
+            self.cover(Members::First, Duration::ZERO, deadline).await?;
+            if let Some((first, part)) = self.trailing.witnessed.take()
+                && (ChunkId(part.chunk), part.part) == (chunk, number)
+                && self.let_trail((chunk, number), first, Csn(part.compared_csn))
+            {
+                return Ok(());
+            }
+            self.context.backoff.note_refusal(table, WriteAssumption::Witness);
+        }
+        self.cover(Members::All, Duration::ZERO, deadline).await
+    }
+
+    /// Returns true if the new parts of a chunk are likely to trail, and no other chunk needs a request.
+    fn saves_requests(&self, chunk: ChunkId) -> bool {
+        let share = self.shares.get(&chunk).expect("it has the parts");
+        let is_complete =
+            |other: &Share| other.needed().all(|rid| self.trailing.completes(other, rid));
+        matches!(*share.chunk.in_sync, [first, _, ..] if may_trail(&self.context.catalog.image().catalog, share, first))
+            && self.shares.values().all(|other| other.chunk.id == chunk || is_complete(other))
+    }
+
+    /// Lets the last reservation of a chunk trail, and the rows after it, which only the `first` replica holds. That one has `compared`
+    /// the reservation up to a commit, or with 0 does not vouch for it. Returns false if the statement has to wait for the other replicas.
     pub(in crate::writer) fn let_trail(
         &mut self,
-        chunk: ChunkId,
+        (chunk, number): (ChunkId, u32),
         first: Rid,
         compared: Csn,
     ) -> bool {
         let share = self.shares.get_mut(&chunk).expect("it has the part");
-        let has_room = |rid| share.lacking(rid).nth(TRAILING_PARTS_MAX).is_none();
         if compared == Csn(0)
             || !share.is_readable_at(first)
-            || !share.needed().all(has_room)
-            || !is_staying(&self.context.catalog.image().catalog, share, first)
+            || !may_trail(&self.context.catalog.image().catalog, share, first)
         {
             return false;
         }
-        share.witnessed.insert(share.count() - 1, compared);
+        share.witnessed.insert(number, compared);
         for rid in share.needed().filter(|rid| *rid != first) {
             self.trailing.add(&self.context, self.txn.id(), share, rid);
         }
         true
     }
+}
+
+fn may_trail(catalog: &Catalog, share: &Share, first: Rid) -> bool {
+    let has_room = |rid| share.lacking(rid).nth(TRAILING_PARTS_MAX).is_none();
+    // A task cannot read the file.
+    let is_in_memory = |rid| share.lacking(rid).all(|number| share.spooled(number).is_none());
+    share.needed().all(|rid| has_room(rid) && is_in_memory(rid))
+        && is_staying(catalog, share, first)
 }
 
 /// Returns true unless the leader may soon remove the first replica. It would not forward a reservation that arrives just before.

@@ -145,8 +145,8 @@ impl Writer {
             self.keep_tombstones(table, slice::from_ref(&tombstone))?;
             self.row_moves.count_write(table);
             self.note_stored(id, rid, prepared.boot);
-            if self.let_trail(id, rid, Csn(found.compared_csn))
-                || self.reserve_beside_read(&start, ready(true), deadline).await?
+            if self.let_trail(self.last_part_of(id), rid, Csn(found.compared_csn))
+                || self.reserve_beside_read(table.id, &start, None, ready(true), deadline).await?
             {
                 self.note_won(slice::from_ref(&tombstone));
                 self.rows_taken_by_lookups += found.places.len() as u64;
@@ -174,6 +174,11 @@ impl Writer {
         self.note_sync(rid, SyncRequest::Deferred, boot, true);
         let acked = self.asked_share(chunk).acks.entry(rid).or_default();
         sent.into_iter().for_each(|number| acked.insert(number));
+    }
+
+    /// Returns the part that a chunk has just got.
+    pub(super) fn last_part_of(&self, chunk: ChunkId) -> (ChunkId, u32) {
+        (chunk, self.shares.get(&chunk).expect("it has a part").count() - 1)
     }
 
     fn asked_share(&mut self, chunk: ChunkId) -> &mut Share {

@@ -3,27 +3,25 @@
 //! ```text
 //! own rows         none has the keys, since the transaction has not reserved their places
 //! committed rows   one replica looks for the keys at the snapshot ─┬─ at the same time
-//! other writers    all replicas reserve the places ────────────────┘
+//! other writers    the first replica reserves the places ──────────┘
 //! ```
 //!
-//! The rows then wait in the [buffer](crate::writer::append_buffer), so that many statements make one part. They travel with their
+//! The reservation [trails](Writer::cover_or_trail) to the other replicas. The rows wait in the [buffer](crate::writer::append_buffer), so that many statements make one part. They travel with their
 //! reservation if the transaction has run a query since its last such INSERT, as it is likely to run another.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
 use futures::future::join;
 use hypertide_distributed::lookup::keyed_rows::OPTIMISTIC_ROWS_MAX;
 use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::ids::{ChunkId, TableId};
 use hypertide_runtime::Error;
 use hypertide_storage::Tombstone;
 
 use crate::{
     refusal_backoff::WriteAssumption,
-    writer::{Members, Writer, undo::BufferedMark},
+    writer::{Writer, undo::BufferedMark},
 };
 
 impl Writer {
@@ -57,10 +55,13 @@ impl Writer {
             self.park_unwritten(table);
             return Ok(false);
         }
+        let current =
+            places.first().map(|(chunk, _)| chunk).filter(|own| self.can_ask_for_rows(own));
         let start = self.mark_with_buffer().await?;
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         self.row_moves.count_write(table);
         self.keep_tombstones(table, places)?;
+        let lone = current.map(|chunk| self.last_part_of(chunk.id));
         let sends_rows = std::mem::take(&mut self.has_read);
         if sends_rows {
             self.write_unchecked(table, rows.clone(), deadline).await?;
@@ -68,7 +69,7 @@ impl Writer {
             self.encode_gathered();
             self.keep_encoded(0).await?;
         }
-        if !self.reserve_beside_read(&start, are_absent, deadline).await? {
+        if !self.reserve_beside_read(table.id, &start, lone, are_absent, deadline).await? {
             self.context.backoff.note_refusal(table.id, WriteAssumption::NewKeys);
             return Ok(false);
         }
@@ -79,17 +80,19 @@ impl Writer {
         Ok(true)
     }
 
-    /// Sends the parts since a mark to all replicas, while a read confirms them. Undoes them and returns false if a replica refuses,
-    /// or if the read does.
+    /// [Sends](Self::cover_or_trail) the parts since a mark, while a read confirms them. Undoes them and returns false if a replica
+    /// refuses, or if the read does.
     pub(super) async fn reserve_beside_read(
         &mut self,
+        table: TableId,
         start: &BufferedMark,
+        lone: Option<(ChunkId, u32)>,
         is_confirmed: impl Future<Output = bool>,
         deadline: Instant,
     ) -> Result<bool, Error> {
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         self.conflict = None;
-        match join(self.cover(Members::All, Duration::ZERO, deadline), is_confirmed).await {
+        match join(self.cover_or_trail(table, lone, deadline), is_confirmed).await {
             (Ok(()), true) => Ok(true),
             (Err(error), _) if self.conflict.is_none() => {
                 Err(self.closed.take().map_or(error, |chunk| self.closed_error(chunk)))

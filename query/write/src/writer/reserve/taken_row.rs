@@ -1,6 +1,6 @@
 //! An upsert of existing rows by their primary key within a block, in one round.
 //!
-//! The keys alone give the tombstone, so all replicas reserve the rows while one of them reads them. The new versions then wait in the
+//! The keys alone give the tombstone, so the first replica reserves the rows while a lookup reads them. The new versions then wait in the
 //! [buffer](crate::writer::append_buffer), as the rows of an [INSERT](super::new_keys) do.
 
 use std::{slice, sync::Arc, time::Instant};
@@ -41,10 +41,12 @@ impl Writer {
         exists: impl Future<Output = bool>,
         deadline: Instant,
     ) -> Result<bool, Error> {
+        let is_current = self.can_ask_for_rows(&tombstone.0);
         let start = self.mark_with_buffer().await?;
         self.row_moves.count_write(table);
         self.keep_tombstones(table, slice::from_ref(tombstone))?;
-        if self.reserve_beside_read(&start, exists, deadline).await? {
+        let lone = is_current.then(|| self.last_part_of(tombstone.0.id));
+        if self.reserve_beside_read(table.id, &start, lone, exists, deadline).await? {
             self.note_won(slice::from_ref(tombstone));
             return Ok(true);
         }
