@@ -71,7 +71,6 @@ use removed::Removed;
 use replica_map::ReplicaMap;
 pub(crate) use replica_map::StoreVersion;
 pub(crate) use reserved::last_reserved;
-pub(crate) use scan_view::View;
 
 /// Hashes a transaction's rows for one chunk: xxh3-128 over the big-endian hashes of its parts, in order of their
 /// numbers.
@@ -132,6 +131,9 @@ impl Pending {
 pub(crate) struct Commit {
     pub(crate) csn: Csn,
     pub(crate) parts: Vec<Arc<Rows>>,
+    /// Those with rows, and those that delete rows. A block has a tombstone for each statement, which a scan must not visit each time.
+    row_parts: Vec<Arc<Rows>>,
+    deleting_parts: Arc<[Arc<Rows>]>,
     txn: TxnId,
     /// The chunk's previous commit; `None` if the decision did not name the chunk.
     prev: Option<Csn>,
@@ -695,14 +697,17 @@ fn prev_of(links: &[ChunkLink], chunk: ChunkId) -> Option<Csn> {
 impl Commit {
     /// Returns the deletes among its parts.
     pub(crate) fn deletes(&self) -> impl Iterator<Item = Delete> {
-        let tombstones = self.parts.iter().filter_map(|rows| rows.tombstone.as_ref());
-        let taking = tombstones.filter(|tombstone| tombstone.takes_rows());
-        taking.map(|tombstone| Delete { csn: self.csn, tombstone: tombstone.without_places() })
+        let tombstones = self.deleting_parts.iter().filter_map(|rows| rows.tombstone.as_ref());
+        tombstones.map(|tombstone| Delete { csn: self.csn, tombstone: tombstone.without_places() })
     }
 
     fn new(txn: TxnId, at: (Csn, Option<Csn>), parts: Vec<Arc<Rows>>, since: Instant) -> Self {
+        let deletes =
+            |rows: &&Arc<Rows>| rows.tombstone.as_ref().is_some_and(Tombstone::takes_rows);
         Self {
             csn: at.0,
+            row_parts: parts.iter().filter(|rows| rows.has_rows()).cloned().collect(),
+            deleting_parts: parts.iter().filter(deletes).cloned().collect(),
             txn,
             prev: at.1,
             hash: part_hash(parts.iter().map(|rows| rows.hash)),
@@ -780,6 +785,7 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use arrow::datatypes::Schema;
     use hypertide_proto::ids::{AccessId, Boot, TableId};
 
     use super::*;
@@ -803,7 +809,8 @@ mod tests {
         };
         let charge = Arc::default();
         let epoch = Epoch(0);
-        let (batches, tombstone, journal_bytes) = (Vec::new(), None, 100);
+        let batches = vec![RecordBatch::new_empty(Arc::new(Schema::empty()))];
+        let (tombstone, journal_bytes) = (None, 100);
         let rows = Rows {
             key,
             epoch,

@@ -33,13 +33,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ChunkSummary, CompressionSpec, Error, Scan, ScanRequest,
-    chunk::{Decided, OwnDeletes, Presence, Replicas, Rows, StoreVersion, View},
+    chunk::{Decided, OwnDeletes, Presence, Replicas, StoreVersion},
     compact::{self, Goal, REWRITE_PATIENCE},
     journal::{Change, Journal},
-    scan::{Recent, Source},
+    scan::Source,
     summary::distinct,
     tables::{DecisionRow, Definitions, FileHeader, Identity, Point},
-    tombstone::{DeleteLog, Deletes},
 };
 
 pub(crate) mod admit;
@@ -391,7 +390,7 @@ impl ChunkStore {
                 let (horizon, snapshot) = (view.stored.horizon, request.snapshot);
                 return Err(Error::SnapshotTooOld { chunk, horizon, snapshot });
             }
-            let recent = visible(view, deletes, request.snapshot)?;
+            let recent = view.into_visible(deletes, request.snapshot)?;
             let (replicas, counters) = (Arc::clone(&inner.replicas), Arc::clone(&inner.counters));
             let on_damage = move |error: &Error| {
                 tracing::error!("scan: {error}");
@@ -756,23 +755,6 @@ impl Inner {
             self.replicas().mark_damaged(*chunk, what);
         }
     }
-}
-
-/// Returns the rows in memory that a scan sees, and all deletes that it sees: committed ones, and those of its own
-/// transaction. `stored` are the deletes of the chunk's file.
-fn visible(view: View, stored: Option<Arc<DeleteLog>>, snapshot: Csn) -> Result<Recent, Error> {
-    let View { mut recent, deletes, own_views, .. } = view;
-    let own = recent.split_off(recent.partition_point(|(csn, _)| *csn < Csn(u64::MAX)));
-    let own: Vec<Arc<Rows>> = own.into_iter().map(|(_, rows)| rows).collect();
-    let committed = recent.iter();
-    deletes.add_missing(committed.filter_map(|(csn, rows)| Some((*csn, rows.tombstone.as_ref()?))));
-    let mut deletes = Deletes::at(snapshot, stored.into_iter().chain([deletes]));
-    if let Some((views, earlier)) = own_views {
-        let own = views.extend(earlier, &own)?;
-        deletes = deletes.with_own(own.deletes);
-        recent.extend(own.rows.into_iter().map(|rows| (Csn(u64::MAX), rows)));
-    }
-    Ok((recent, deletes))
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -12,6 +12,8 @@ use crate::store::DELETES_COST_HIGH;
 
 /// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
 const COMMITS_MAX: usize = 256;
+/// The same for their parts with rows. A block that reads between its writes has one for each.
+const ROW_PARTS_MAX: usize = 1024;
 /// If a chunk has many deletes, a purge is worthwhile once it removes their cost divided by this number.
 const PURGED_SHARE: u64 = 8;
 
@@ -37,7 +39,8 @@ impl Replicas {
             let ready = || replica.commits.range(..=replica.applied.csn).map(|(_, commit)| commit);
             let size: usize = ready().map(|commit| commit.bytes).sum();
             let old = ready().any(|commit| now.saturating_duration_since(commit.since) >= age);
-            let many = ready().nth(COMMITS_MAX).is_some();
+            let row_parts: usize = ready().map(|commit| commit.row_parts.len()).sum();
+            let many = ready().nth(COMMITS_MAX).is_some() || row_parts > ROW_PARTS_MAX;
             let due_now = size >= bytes || old || many;
             if ready().next().is_some() && due_now && replica.damaged.is_none() {
                 due.push((std::cmp::Reverse(size), *chunk));

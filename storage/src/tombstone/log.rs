@@ -155,15 +155,15 @@ impl DeleteLog {
         self.write().add(Csn(0), tombstone)
     }
 
-    /// Adds the deletes of committed parts, except for commits that the log already has. The deletes of a commit must be
-    /// given together.
-    pub(crate) fn add_missing<'a>(&self, deletes: impl Iterator<Item = (Csn, &'a Tombstone)>) {
+    /// Adds the deletes of commits, except for those that the log already has.
+    pub(crate) fn add_missing<'a>(
+        &self,
+        commits: impl Iterator<Item = (Csn, impl Iterator<Item = &'a Tombstone>)>,
+    ) {
         let mut missing: Vec<(Csn, &Tombstone)> = {
             let log = self.read();
-            let lacks = |(csn, tombstone): &(Csn, &Tombstone)| {
-                tombstone.takes_rows() && !log.commits.contains_key(csn)
-            };
-            deletes.filter(lacks).collect()
+            let lacking = commits.filter(|(csn, _)| !log.commits.contains_key(csn));
+            lacking.flat_map(|(csn, deletes)| deletes.map(move |delete| (csn, delete))).collect()
         };
         if missing.is_empty() {
             return;
