@@ -22,6 +22,7 @@ use chrono::DateTime;
 use futures::SinkExt;
 use tokio_postgres::{
     Client as Pg, SimpleQueryMessage, SimpleQueryRow,
+    error::SqlState,
     types::{ToSql, Type},
 };
 
@@ -139,6 +140,17 @@ impl Client {
             replication: config.replication(),
             limit,
         })
+    }
+
+    /// Makes all reads reach a replica.
+    pub(crate) async fn bypass_lookup_cache(&self) -> Result<(), Failure> {
+        let set = self.pg.batch_execute("SET hypertide.enable_lookup_cache = off");
+        match tokio::time::timeout(CONNECT_LIMIT, set).await {
+            // Earlier releases have no such cache.
+            Ok(Err(error)) if error.code() == Some(&SqlState::UNDEFINED_OBJECT) => Ok(()),
+            Ok(result) => result.map_err(|error| Failure::never("connect", error)),
+            Err(_) => Err(Failure::never("connect", "no answer")),
+        }
     }
 
     /// Runs an action within the time limit.

@@ -112,10 +112,12 @@ impl Load {
     ) -> bool {
         loop {
             let start_us = self.now_us();
-            let result = match Client::connect(node, &self.config, self.limit * 4).await {
-                Ok(mut client) => client.run(&action).await,
-                Err(failure) => Err(failure),
+            let read = async {
+                let mut client = Client::connect(node, &self.config, self.limit * 4).await?;
+                client.bypass_lookup_cache().await?;
+                client.run(&action).await
             };
+            let result = read.await;
             let (answered, late) = (result.is_ok(), Instant::now() > deadline);
             self.note(
                 Note { process: u64::MAX, node, start_us, closing: true, cancelled: false },

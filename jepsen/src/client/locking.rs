@@ -77,6 +77,9 @@ impl Client {
             TurnLock::Row => "SELECT key FROM row_gate WHERE key = 0 FOR UPDATE",
         };
         let key = lock as u64;
+        if held.is_zero() && lock != TurnLock::Session {
+            return self.in_block(self.take_turn_in_routine(acquire, key)).await;
+        }
         let work = async {
             self.changed(acquire).await.map_err(before_commit)?;
             let turn =
@@ -94,6 +97,18 @@ impl Client {
             Ok(_) => Ok(answer),
             Err(failure) => Err(Failure { outcome: Outcome::Info, lost: true, ..failure }),
         }
+    }
+
+    /// Takes a turn within one statement, whose steps share a read barrier.
+    async fn take_turn_in_routine(&self, acquire: &str, key: u64) -> Result<Answer, Failure> {
+        let acquire = acquire.replace("SELECT", "PERFORM");
+        let routine = format!(
+            "DO $$ DECLARE turn bigint; BEGIN {acquire}; SELECT count(*) INTO turn FROM turns WHERE key = {key}; \
+             INSERT INTO turns VALUES ({key}, turn); PERFORM set_config('turns.own', turn::text, true); END $$"
+        );
+        self.changed(&routine).await.map_err(before_commit)?;
+        let turn = self.query_number("SELECT current_setting('turns.own')::bigint").await?;
+        Ok(Answer::Pairs { at: None, pairs: vec![(key, turn)] })
     }
 
     /// Logs the run whatever the DELETE finds, so that a job with two holders shows up twice.
