@@ -77,6 +77,16 @@ SCHEMA = [
     "CREATE TABLE mails (id int PRIMARY KEY, sent boolean, due int)",
     "INSERT INTO mails SELECT n, n <= 90000, n FROM generate_series(1, 200000) n",
     "CREATE INDEX ON mails (due) WHERE NOT sent",
+    "CREATE TABLE sensors (id int PRIMARY KEY, name text UNIQUE, scale float8)",
+    "INSERT INTO sensors SELECT n, 'sensor-' || n, 1 + n % 3 FROM generate_series(1, 1000) n",
+    "CREATE TABLE samples (name text, sensor int, value float8)",
+    """CREATE FUNCTION resolve_sensor() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       SELECT id, NEW.value * scale INTO NEW.sensor, NEW.value FROM sensors WHERE name = NEW.name; RETURN NEW; END $$""",
+    "CREATE TRIGGER resolve_sensor BEFORE INSERT ON samples FOR EACH ROW EXECUTE FUNCTION resolve_sensor()",
+    "CREATE TABLE lines (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), account int, amount int)",
+    """CREATE PROCEDURE book(first int) LANGUAGE plpgsql AS $$ BEGIN FOR n IN first..first + 49 LOOP
+       INSERT INTO lines (account, amount) VALUES (n, 1); UPDATE accounts SET balance = balance + 1 WHERE id = n;
+       END LOOP; END $$""",
     "ANALYZE",
 ]
 
@@ -91,6 +101,8 @@ class KeyLoad(NamedTuple):
     clients: int = 8
 
 
+# Precedes a query that has few variants, so that it measures an index and not the lookup cache. Other servers lack the setting.
+UNCACHED = "\\if :round = 1\nSELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'hypertide.enable_lookup_cache';\n\\endif\n"
 LOADS = [
     KeyLoad("a row by its primary key", "SELECT * FROM customers WHERE id = :k", 0.2),
     KeyLoad("20 scattered rows by an index", "\\set customer 1 + (:k - 1) / 20\nSELECT * FROM orders WHERE customer = :customer", 0.15),
@@ -137,14 +149,15 @@ LOADS = [
             "UPDATE accounts SET balance = balance + 1 WHERE id = :id;\nCOMMIT"),
     KeyLoad("a row by EXECUTE",
             "\\if :round = 1\nPREPARE find (int) AS SELECT * FROM customers WHERE id = $1;\n\\endif\nEXECUTE find (:k)"),
-    KeyLoad("the 10 greatest values of an indexed column that may be NULL", "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
+    KeyLoad("the 10 greatest values of an indexed column that may be NULL", UNCACHED + "SELECT * FROM orders ORDER BY customer DESC LIMIT 10"),
     KeyLoad("two rows by an OR of two indexes", "SELECT * FROM customers WHERE id = :k / 2 OR lower(email) = 'user:k@example.com'"),
     KeyLoad("the 10 rows after a pair of values", "SELECT * FROM orders WHERE (customer, id) > (:k / 20, :k) ORDER BY customer, id LIMIT 10"),
-    KeyLoad("the 10 newest rows of a join", "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
+    KeyLoad("the 10 newest rows of a join",
+            UNCACHED + "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
     KeyLoad("a row by `ctid`", "SELECT * FROM customers WHERE ctid IN (SELECT ctid FROM customers WHERE id = :k)"),
     KeyLoad("a row by the prefix of a regular expression", "SELECT * FROM customers WHERE lower(email) ~ '^user:k@'"),
     KeyLoad("300 rows by a list of keys",
-            f"\\set end random(10, 99)\nSELECT * FROM customers WHERE id IN ({', '.join(f'{start}:end' for start in range(100, 1000, 3))})"),
+            UNCACHED + f"\\set end random(10, 99)\nSELECT * FROM customers WHERE id IN ({', '.join(f'{start}:end' for start in range(100, 1000, 3))})"),
     KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",
             "UPDATE tasks SET state = 'done' WHERE id = "
             "(SELECT id FROM tasks WHERE state = 'ready' ORDER BY priority, due LIMIT 1 FOR UPDATE SKIP LOCKED)", clients=4),
@@ -154,6 +167,11 @@ LOADS = [
             "\\set id random(1, 49950)\nUPDATE prices SET amount = amount + 1 WHERE id BETWEEN :id AND :id + 49", clients=2),
     KeyLoad("100 rows whose AFTER trigger raises a counter, 2 clients",
             "INSERT INTO pings SELECT :client_id * 100 + d, :k FROM generate_series(1, 100) d", clients=2),
+    KeyLoad("one of 1,000 rows that do not change, by its name", "\\set id random(1, 1000)\nSELECT * FROM sensors WHERE name = 'sensor-:id'"),
+    KeyLoad("100 rows whose BEFORE trigger looks up such a row, 2 clients",
+            "INSERT INTO samples SELECT 'sensor-' || 1 + (:k + d) % 1000, NULL, d FROM generate_series(1, 100) d", clients=2),
+    KeyLoad("a block with 10 INSERTs", "BEGIN;\n" + "INSERT INTO lines (account, amount) VALUES (:k, 1);\n" * 10 + "COMMIT"),
+    KeyLoad("a procedure whose loop runs 50 INSERTs and UPDATEs, 1 client", "\\set id random(1, 49950)\nCALL book(:id)", clients=1),
 ]
 TPCB_NAME = "pgbench's own script, 16 clients over all access nodes"
 TPCB_GOAL = 0.15
