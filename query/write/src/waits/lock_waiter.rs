@@ -1,13 +1,15 @@
 //! A session as the subject of waits: its number, its transactions, and the limits of its running statement.
 
 use std::{
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
+use futures::FutureExt as _;
 use hypertide_meta::{OpenTxn, WatchedTxn};
 use hypertide_runtime::{Error, backends::Backend};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::unconstrained};
 
 use super::{LockTarget, LockWait, WaitRegistry, survey::SessionReport};
 
@@ -69,13 +71,18 @@ impl LockWaiter {
         LockWait::new(self.clone(), target)
     }
 
-    /// Waits for a turn whose holder is unknown.
+    /// Waits for a turn whose holder is unknown. A free turn is no wait, so no limit applies to it.
     pub async fn wait_for<T>(
         &self,
         target: LockTarget,
         turn: impl Future<Output = T>,
     ) -> Result<T, Error> {
-        self.begin(target).blocked_by(Vec::new(), turn).await
+        let mut turn = pin!(turn);
+        // A task that has used up its budget would find even a free turn pending.
+        match unconstrained(&mut turn).now_or_never() {
+            Some(free) => Ok(free),
+            None => self.begin(target).blocked_by(Vec::new(), turn).await,
+        }
     }
 
     /// Notes that a transaction works for this session, so that those who wait for it wait for the session.

@@ -61,6 +61,21 @@ async fn timeouts_and_a_cancel_request_end_a_wait() {
     assert!(registry.report().waits.is_empty());
 }
 
+#[tokio::test]
+async fn a_free_turn_is_granted_even_after_the_limit() {
+    let (waiter, _txn) = session(&registry());
+    let deadline = Instant::now();
+    waiter.set_limits(WaitLimits { deadline, ..patient() });
+    let turns = tokio::sync::Mutex::new(());
+    let held = turns.lock().await;
+    assert_eq!(waiter.wait_for(ROW, turns.lock()).await.unwrap_err().state.0, "57014");
+    drop(held);
+    // These outlast the task's budget.
+    for _ in 0..1000 {
+        drop(waiter.wait_for(ROW, turns.lock()).await.unwrap());
+    }
+}
+
 /// Event between the survey that shows a cycle and its confirmation.
 #[derive(Clone, Copy, PartialEq)]
 enum MeanwhileEvent {
