@@ -1,6 +1,7 @@
 //! Integration tests of the catalog service, in one binary: each further one would compile and link the harness again.
 
 mod archive_model;
+mod barrier_model;
 mod cluster;
 mod enroll;
 mod foreign_key_model;

@@ -1,5 +1,6 @@
 //! Reservations that only the first replica holds when their statement ends.
 
+use hypertide_write::refusal_backoff::WriteAssumption;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::must;
@@ -121,6 +122,27 @@ fn a_first_replica_that_has_lost_a_reservation_does_not_give_its_row_away() {
     assert_held(&cluster, "UPDATE t SET n = 100 WHERE id = 1");
     must(&cluster, &mut session, "COMMIT");
     assert_eq!(must(&cluster, &mut session, "SELECT sum(n) FROM t"), "sum\n1\nSELECT 1\n");
+}
+
+#[test]
+fn inserts_stop_asking_a_restarted_replica_to_vouch() {
+    let mut cluster = Cluster::start(0);
+    let first = cluster.start_lazy_node();
+    cluster.add_node("second");
+    let mut session = create(&cluster, "lazy");
+    let image = cluster.engine.catalog.image();
+    let table = image.catalog.tables().find(|own| own.name == "t").unwrap().id;
+    let backoff = cluster.engine.write_context().backoff.clone();
+    let mut insert = |cluster: &Cluster, id| {
+        must(cluster, &mut session, "BEGIN");
+        must(cluster, &mut session, &format!("INSERT INTO t VALUES ({id})"));
+        let lacking = count_lacking(&session);
+        must(cluster, &mut session, "COMMIT");
+        (lacking, backoff.admit_write(table, WriteAssumption::Witness))
+    };
+    assert_eq!(insert(&cluster, 201), (1, true));
+    let _first = cluster.cut_power(first);
+    assert_eq!(insert(&cluster, 202), (0, false));
 }
 
 #[test]
