@@ -3,6 +3,9 @@
 //! A small table that changes all the time consists mostly of such rows. Without these findings, each scan would compare all
 //! versions of the last minutes with the deletes. A block is examined once its deleted rows have cost scans as much as the
 //! examination does, so that this at most doubles their work. A batch in memory counts as a block.
+//!
+//! Between two examinations, a block of a segment also notes the deleted rows that scans meet. The first rows of a queue lie in
+//! many blocks if another column orders it, and each scan would otherwise visit all of these for the jobs that have left.
 
 use std::{
     collections::HashMap,
@@ -30,6 +33,9 @@ pub(crate) struct BlockFinding {
     alive: Option<BooleanBuffer>,
     /// True if there are none.
     is_dead: bool,
+    /// Those of them that no scan has found deleted since, and the first snapshot at which that holds. It moves on with each
+    /// delete, so slightly older readers still need `alive`.
+    latest: Option<(Csn, BooleanBuffer)>,
     /// Comparisons that scans have spent on other deleted rows.
     wasted: usize,
 }
@@ -41,7 +47,23 @@ impl BlockFinding {
 
     /// Returns the rows that may be visible; `None` for all.
     pub(super) fn alive_at(&self, snapshot: Csn) -> Option<BooleanBuffer> {
-        self.alive.clone().filter(|_| self.since <= snapshot)
+        match &self.latest {
+            Some((since, alive)) if *since <= snapshot => Some(alive.clone()),
+            _ => self.alive.clone().filter(|_| self.since <= snapshot),
+        }
+    }
+
+    /// Records that these rows are deleted at the snapshot `since` and later.
+    pub(super) fn note_deleted(&mut self, since: Csn, deleted: &BooleanBuffer) {
+        let examined = || self.alive.clone().map(|alive| (self.since, alive));
+        let (since, alive) = match self.latest.take().or_else(examined) {
+            Some((earlier, alive)) => (since.max(earlier), &alive & &!deleted),
+            None => (since, !deleted),
+        };
+        match alive.count_set_bits() {
+            0 => self.note(since, alive),
+            _ => self.latest = Some((since, alive)),
+        }
     }
 
     /// Counts the deleted rows that a scan has compared. Returns true if that scan should examine all `rows` of the block.
@@ -62,7 +84,7 @@ impl BlockFinding {
     pub(super) fn note(&mut self, since: Csn, alive: BooleanBuffer) {
         if self.since <= since {
             let is_dead = alive.count_set_bits() == 0;
-            *self = Self { since, alive: Some(alive), is_dead, wasted: 0 };
+            *self = Self { since, alive: Some(alive), is_dead, latest: None, wasted: 0 };
         }
     }
 }
@@ -114,10 +136,12 @@ impl DeadRows {
 
     /// Like [`Self::alive`], for a whole segment.
     pub(super) fn alive_rows(&self, segment: &Segment, snapshot: Csn) -> Option<BooleanBuffer> {
-        self.lock().get(&segment.key())?.iter().find(|finding| finding.alive.is_some())?;
+        let blocks: Vec<_> =
+            self.lock().get(&segment.key())?.iter().map(|own| own.alive_at(snapshot)).collect();
+        blocks.iter().flatten().next()?;
         let mut rows = BooleanBufferBuilder::new(segment.rows() as usize);
-        for block in 0..segment.block_count() {
-            match self.alive((segment, block), snapshot) {
+        for (block, alive) in blocks.into_iter().enumerate() {
+            match alive {
                 Some(alive) => rows.append_buffer(&alive),
                 None => rows.append_n(segment.block_rows(block).count(), true),
             }

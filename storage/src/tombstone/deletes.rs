@@ -90,10 +90,15 @@ impl Deletes {
         let among = alive.as_ref().map_or_else(|| among.clone(), |alive| among & alive);
         let kept = self.kept_among(csns, &among, &mut column)?;
         let deleted = among.count_set_bits() - kept.count_set_bits();
-        let is_due = |own: &mut BlockFinding| own.count_wasted(self.snapshot, deleted, csns.len());
-        if deleted > 0 && known.change(block, is_due) {
+        if deleted == 0 {
+            return Ok(kept);
+        }
+        if known.change(block, |own| own.count_wasted(self.snapshot, deleted, csns.len())) {
             let (since, alive) = self.examine(csns, alive, &mut column)?;
             known.change(block, |finding| finding.note(since, alive));
+        } else if self.own.as_ref().is_none_or(|own| own.last_up_to(self.snapshot).is_none()) {
+            let (since, deleted) = (self.last_commit(), &among ^ &kept);
+            known.change(block, |finding| finding.note_deleted(since, &deleted));
         }
         Ok(kept)
     }
@@ -130,9 +135,13 @@ impl Deletes {
         let committed = Self { own: None, ..self.clone() };
         let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
         let alive = committed.kept_among(csns, &alive, column)?;
-        // Afterwards, since the logs may grow during the comparison.
-        let commits = committed.logs().filter_map(|log| log.last_up_to(self.snapshot));
-        Ok((commits.max().unwrap_or(self.snapshot), alive))
+        Ok((self.last_commit(), alive))
+    }
+
+    /// Returns a snapshot that sees all committed deletes of this reader. Ask after a comparison, during which the logs may grow.
+    fn last_commit(&self) -> Csn {
+        let commits = self.committed.iter().filter_map(|log| log.last_up_to(self.snapshot));
+        commits.max().unwrap_or(self.snapshot)
     }
 
     fn kept_among(

@@ -3,7 +3,7 @@
 use hypertide_proto::predicate::{Term, Test, Value};
 
 use super::*;
-use crate::{IndexKey, IndexLookup, OwnParts};
+use crate::{IndexKey, IndexLookup, OwnParts, tombstone::Deletes};
 
 /// Returns one delete of the rows with these numbers.
 fn delete_all(snapshot: u64, numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
@@ -166,6 +166,29 @@ fn rows_in_memory_outlive_the_deletes_of_an_open_transaction() {
     for _ in 0..2 {
         assert_eq!(scan_counting(&store, 2, Some(OwnParts::all(open))).0, 1);
         assert_eq!(scan_counting(&store, 2, None), (8, 0));
+    }
+}
+
+#[test]
+fn a_deleted_row_of_a_segment_is_found_once_and_stays_for_older_readers() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..5_000));
+    store.flush(&[]).expect("it is flushed");
+    let segment = Arc::clone(&file(&store, CHUNK).segments()[0]);
+    let known = |snapshot| {
+        let deletes = Deletes::at(Csn(snapshot), [file(&store, CHUNK).deletes()]);
+        deletes.alive_rows(&segment).map_or(0, |alive| alive.len() - alive.count_set_bits())
+    };
+    for seq in 2..=4 {
+        write(&store, CHUNK, seq, delete_all(seq - 1, 0..seq as i64));
+        assert_eq!(scan_counting(&store, seq, None).0, 5_000 - seq);
+        assert_eq!(known(seq), seq as usize);
+    }
+    let open = prepare_commit(&store, CHUNK, 5, delete_all(4, 0..10)).txn;
+    assert_eq!(scan_counting(&store, 4, Some(OwnParts::all(open))).0, 4_990);
+    for (snapshot, deleted) in [(4, 4), (1, 0), (3, 3), (2, 2), (4, 4)] {
+        assert_eq!(scan_counting(&store, snapshot, None).0, 5_000 - deleted);
     }
 }
 

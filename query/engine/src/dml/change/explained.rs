@@ -11,7 +11,7 @@ use hypertide_sql::binder::{
 };
 use sqlparser::ast::Statement as Ast;
 
-use super::{check_rights, row_locks::count_candidates, table_of};
+use super::{check_rights, row_locks::count_candidates, spare_rows::SpareRows, table_of};
 use crate::{
     Prepared, Session,
     dml::update_delete::matched_rows::columns_to_delete_by,
@@ -61,9 +61,8 @@ fn find_query(
             let counts = query
                 .plain_counts(values)
                 .filter(|own| own.iter().flatten().all(|count| *count >= 0));
-            return Ok(Some(
-                query.first_candidates(counts.and_then(|own| count_candidates(query, own))),
-            ));
+            let read = counts.and_then(|own| count_candidates(query, own, &SpareRows::default()));
+            return Ok(Some(query.first_candidates(read)));
         }
         Part::Change(change) => change,
     };

@@ -89,6 +89,7 @@ fn compile_change(
         point: point_program::compile(frame, &table, change).map(Arc::new),
         reads_only_matches,
         search,
+        ..PartPrograms::default()
     })
 }
 

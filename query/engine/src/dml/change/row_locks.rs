@@ -39,7 +39,7 @@ use hypertide_write::{
 
 use super::{
     PartResult, RunningStatement, TableChange, newer_rows::compare_matches,
-    parent_keys::ParentKeys, skip_locked::FreeRowSearch,
+    parent_keys::ParentKeys, skip_locked::FreeRowSearch, spare_rows::SpareRows,
 };
 use crate::{
     dml::update_delete::{
@@ -49,8 +49,7 @@ use crate::{
     session::{Frame, resolve_table::find_lockable},
 };
 
-/// Rows beyond its LIMIT that SKIP LOCKED reads at first, and the factor by which it reads more if too many are held.
-const SPARE_ROWS: i64 = 128;
+/// Factor by which SKIP LOCKED reads more rows if too many are held.
 const GROWTH_FACTOR: i64 = 8;
 /// Maximum number of places in one part.
 const PART_PLACES_MAX: usize = 65_536;
@@ -112,16 +111,23 @@ impl RunningStatement<'_> {
         let skips = skips_rows(query);
         let needed =
             count_locked(counts).filter(|_| skips).map_or(usize::MAX, |rows| rows as usize);
-        let mut read = count_candidates(query, counts);
+        let initial = SpareRows::default();
+        let spare = self.programs.map_or(&initial, |own| &own.spare_rows);
+        let mut read = count_candidates(query, counts, spare);
         // A second choice could leave out rows that the first has locked.
         read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
             let with_count = [self.values, &[ScalarValue::Int64(read)]].concat();
             let reading = self.collect_source(&with_count, || query.first_candidates(read));
-            let ((schema, candidates), is_locked) =
+            let ((schema, candidates), skipped) =
                 Box::pin(self.lock_beside(writer, query, counts, reading)).await?;
+            let is_locked = skipped.is_some();
             let choices = self.choose_rows(writer, query, &candidates, needed, is_locked).await?;
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
+            spare.note_skipped(skipped.unwrap_or_else(|| match chosen < needed {
+                true => candidates.count() - chosen,
+                false => count_skipped(choices.iter().map(|choice| &choice.mask)),
+            }));
             match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)
             {
                 Some(too_few) => read = Some(too_few * GROWTH_FACTOR),
@@ -141,26 +147,27 @@ impl RunningStatement<'_> {
         Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
     }
 
-    /// Awaits the candidates. If it has chosen and locked its rows meanwhile, returns only these, and true.
+    /// Awaits the candidates. If it has chosen and locked its rows meanwhile, returns only these, and the number of those that
+    /// it has skipped.
     async fn lock_beside(
         &self,
         writer: &mut Writer,
         query: &LockingQuery,
         counts: [Option<i64>; 2],
         reading: impl Future<Output = Result<(SchemaRef, KeptRows), Error>> + Send,
-    ) -> Result<((SchemaRef, KeptRows), bool), Error> {
+    ) -> Result<((SchemaRef, KeptRows), Option<usize>), Error> {
         let count = count_locked(counts).map(|rows| rows as usize);
         let search = self.programs.and_then(|own| own.search.as_deref());
         let (Some(search), [locked], true) =
             (search, query.tables.as_slice(), count != Some(0) && writer.is_in_block())
         else {
-            return Ok((reading.await?, false));
+            return Ok((reading.await?, None));
         };
         let table = Arc::new(find_lockable(self.frame, &locked.table)?);
         let skips_held = locked.policy == WaitPolicy::Skip;
         // A parent may be skipped for an open child, and must then stay free.
         if skips_held && (table.is_referenced() || search.order.is_none()) {
-            return Ok((reading.await?, false));
+            return Ok((reading.await?, None));
         }
         let first = count.map(|count| FirstRows {
             order: search.order.clone().unwrap_or_default(),
@@ -191,7 +198,7 @@ impl RunningStatement<'_> {
                 .push(self.frame.engine.row_limit(), filter_record_batch(&rows, chosen)?)
                 .await?;
         }
-        Ok(((schema, candidates), held.is_some()))
+        Ok(((schema, candidates), held.map(|own| count_skipped(&own.chosen))))
     }
 
     /// Locks the chosen rows, and returns all but the first `skip`.
@@ -319,8 +326,19 @@ impl RunningStatement<'_> {
 }
 
 /// Returns the number of rows that a query with this OFFSET and LIMIT reads at first; `None` for all.
-pub(super) fn count_candidates(query: &LockingQuery, counts: [Option<i64>; 2]) -> Option<i64> {
-    Some(count_locked(counts)?.saturating_add(if skips_rows(query) { SPARE_ROWS } else { 0 }))
+pub(super) fn count_candidates(
+    query: &LockingQuery,
+    counts: [Option<i64>; 2],
+    spare: &SpareRows,
+) -> Option<i64> {
+    Some(count_locked(counts)?.saturating_add(if skips_rows(query) { spare.get() } else { 0 }))
+}
+
+/// Returns the number of rows that are not chosen, up to the last one that is.
+fn count_skipped<'a>(masks: impl IntoIterator<Item = &'a BooleanArray>) -> usize {
+    let rows = masks.into_iter().flat_map(BooleanArray::values).enumerate();
+    let chosen = rows.filter(|(_, is_chosen)| *is_chosen).enumerate();
+    chosen.last().map_or(0, |(earlier, (at, _))| at - earlier)
 }
 
 fn count_locked([skip, fetch]: [Option<i64>; 2]) -> Option<i64> {

@@ -15,8 +15,12 @@ use hypertide_sql::{binder::statement::BoundStatement, pg_types::pg_type::PgType
 use sqlparser::ast::Statement as Ast;
 
 use super::{StatementForm, StatementHit, StatementKind, shapes::StatementShapes};
-use crate::session::{
-    Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram, routines::lock,
+use crate::{
+    dml::change::spare_rows::SpareRows,
+    session::{
+        Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram,
+        routines::lock,
+    },
 };
 
 /// Greatest number of idle instances of a statement.
@@ -49,6 +53,7 @@ pub(crate) struct PartPrograms {
     /// True if its expressions, rules and triggers read no other rows than those that the statement changes or locks.
     pub(crate) reads_only_matches: bool,
     pub(crate) search: Option<Arc<RowSearch>>,
+    pub(crate) spare_rows: SpareRows,
 }
 
 /// The query of DO UPDATE.

@@ -372,6 +372,29 @@ fn workers_skip_held_jobs_and_each_get_another() {
 }
 
 #[test]
+fn a_worker_learns_how_many_jobs_it_has_to_skip() {
+    let cluster = Cluster::start(2);
+    let [mut holder, mut worker] = [0; 2].map(|_| cluster.session());
+    create(&cluster, &mut holder);
+    let take = "SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
+    // After a refusal, 16 statements read first.
+    for (held, executions) in [(0, 100), (20, 20), (200, 20)] {
+        must(&cluster, &mut holder, "BEGIN");
+        must(&cluster, &mut holder, &format!("DELETE FROM t WHERE id < {held}"));
+        let taken = (0..executions).map(|_| {
+            must(&cluster, &mut worker, "BEGIN");
+            assert_eq!(must(&cluster, &mut worker, take), format!("id\n{held}\nSELECT 1\n"));
+            let taken = count_taken(&worker);
+            must(&cluster, &mut worker, "COMMIT");
+            taken
+        });
+        let taken: Vec<_> = taken.collect();
+        assert_eq!(taken.last(), Some(&1), "{held}: {taken:?}");
+        must(&cluster, &mut holder, "ROLLBACK");
+    }
+}
+
+#[test]
 fn an_upsert_by_another_key_takes_the_rows_that_its_block_has_not_changed() {
     let cluster = Cluster::start(2);
     let mut session = cluster.session();
