@@ -87,6 +87,9 @@ SCHEMA = [
     """CREATE PROCEDURE book(first int) LANGUAGE plpgsql AS $$ BEGIN FOR n IN first..first + 49 LOOP
        INSERT INTO lines (account, amount) VALUES (n, 1); UPDATE accounts SET balance = balance + 1 WHERE id = n;
        END LOOP; END $$""",
+    "CREATE TABLE products (id int PRIMARY KEY, doc jsonb)",
+    "INSERT INTO products SELECT n, jsonb_build_object('sku', 's' || n, 'size', n % 9) FROM generate_series(1, {rows}) n",
+    "CREATE INDEX ON products ((doc ->> 'sku'))",
     "ANALYZE",
 ]
 
@@ -156,6 +159,7 @@ LOADS = [
             UNCACHED + "SELECT o.*, c.name FROM orders o JOIN customers c ON c.id = o.customer ORDER BY o.id DESC LIMIT 10"),
     KeyLoad("a row by `ctid`", "SELECT * FROM customers WHERE ctid IN (SELECT ctid FROM customers WHERE id = :k)"),
     KeyLoad("a row by the prefix of a regular expression", "SELECT * FROM customers WHERE lower(email) ~ '^user:k@'"),
+    KeyLoad("a row by an indexed member of a document", "SELECT * FROM products WHERE doc ->> 'sku' = 's:k'"),
     KeyLoad("300 rows by a list of keys",
             UNCACHED + f"\\set end random(10, 99)\nSELECT * FROM customers WHERE id IN ({', '.join(f'{start}:end' for start in range(100, 1000, 3))})"),
     KeyLoad("take the next ready task by priority and SKIP LOCKED, 4 clients",

@@ -24,6 +24,7 @@ mod key_tests;
 mod limited_join;
 mod lookup_tests;
 mod operator;
+mod optional_filter;
 mod recursion;
 mod steps;
 mod subprogram;

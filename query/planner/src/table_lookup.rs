@@ -4,6 +4,7 @@
 //! A *key* is a column or an expression over columns, in a form whose values compare as those of zone maps do.
 
 mod buffered_rows;
+mod open_keys;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,6 +39,7 @@ use hypertide_sql::{
 use hypertide_storage::IndexLookup;
 
 pub(crate) use self::buffered_rows::NEEDS_SENT_ROWS;
+use self::open_keys::{OpenKeys, with_nulls};
 use super::{
     context::QueryContext, filtered_scan::expression_test::is_for_all_statements,
     rules::indexed_key, stored_table::StoredTable,
@@ -58,6 +60,8 @@ pub struct TableLookup {
     /// The same for the order.
     order_index: Option<String>,
     key_order: Vec<KeyOrder>,
+    /// If set, only [`Self::with_values`] gives a lookup that can run.
+    open_keys: Option<OpenKeys>,
     /// True if it belongs to a program, and finds the rows that its statement changes or locks.
     pub(crate) is_source: bool,
 }
@@ -104,12 +108,13 @@ impl TableLookup {
             spec.columns.iter().filter(|own| tested.contains(own.name.as_str())).cloned().collect();
         spec.indexes =
             ScanIndex::all_of(&ctx.statement().snapshot.defining().catalog, table.table());
+        let open_keys = OpenKeys::new(positions, keys, order.as_ref());
         spec.order = order;
         let columns = Schema::new(spec.columns.iter().map(scanned_field).collect::<Vec<_>>());
         let columns = DFSchema::try_from(columns).ok()?;
         let (mut compiled, mut indexes) = (Vec::new(), Vec::new());
         for key in keys {
-            let physical = ctx.create_physical_expr(key.clone(), &columns).ok()?;
+            let physical = ctx.create_physical_expr(with_nulls(key)?, &columns).ok()?;
             indexes.push(match key.try_as_col() {
                 Some(column) => spec.index_on(&column.name).map(str::to_owned),
                 None => indexed_key(&physical, &spec)
@@ -128,6 +133,7 @@ impl TableLookup {
             indexes,
             order_index,
             key_order: Vec::new(),
+            open_keys,
             is_source: false,
         })
     }
@@ -310,7 +316,7 @@ pub(crate) fn as_key(mut expr: Expr, table: &StoredTable) -> Option<Expr> {
     {
         expr = value.clone();
     }
-    (has_values(&data_type) && expr.any_column_refs() && is_for_all_statements(&expr))
+    (has_values(&data_type) && expr.any_column_refs() && is_for_all_statements(&with_nulls(&expr)?))
         .then_some(expr)
 }
 

@@ -1,6 +1,7 @@
 //! Indexes of ordinary tables: they give the same answers as scans, read few blocks, and appear in plans.
 
 mod branches;
+mod open_keys;
 mod orders;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;

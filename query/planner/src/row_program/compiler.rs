@@ -44,7 +44,7 @@ const FIRST_COLUMN_ID: u32 = 1 << 31;
 pub(super) type ColumnLayout = [(ColumnId, DataType)];
 
 pub(super) struct ProgramCompiler<'a> {
-    ctx: &'a QueryContext,
+    pub(super) ctx: &'a QueryContext,
     pub(super) style: TextStyle,
     pub(super) options: Arc<ConfigOptions>,
     attempts_left: u32,

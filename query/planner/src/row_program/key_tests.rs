@@ -18,7 +18,7 @@ use crate::{
     compiled_expression::CompiledExpression,
     implied_tests::PrefixMatch,
     stored_table::StoredTable,
-    table_lookup::{as_key, check_count, comparable, key_values, needs_plan},
+    table_lookup::{TableLookup, as_key, check_count, comparable, key_values, needs_plan},
 };
 
 /// A test on the key at a position.
@@ -155,7 +155,9 @@ impl ProgramCompiler<'_> {
             ScalarKind::IsNotNull(operand) => {
                 self.test_of(operand, TestValues::Fixed(Test::IsNotNull), table)
             }
-            ScalarKind::Not(operand) => self.test_of(operand, truth(false), table),
+            ScalarKind::Not(operand) if comparisons_in(condition).is_none() => {
+                self.test_of(operand, truth(false), table)
+            }
             ScalarKind::InList(operand, list) => {
                 let value = |own: &Scalar| {
                     self.typed_value(own, &[]).filter(|_| are_alike(operand.pg_type, own.pg_type))
@@ -254,6 +256,7 @@ impl ProgramCompiler<'_> {
     pub(super) fn key_of(&self, operand: &Scalar, table: &TestedTable<'_>) -> Option<Expr> {
         let expr = self.open(operand, table.columns)?.with_column_names(&table.names)?;
         as_key(comparable(expr, operand.pg_type).ok()?, table.table)
+            .filter(|key| TableLookup::is_worth_testing(key, table.table, self.ctx))
     }
 }
 
@@ -280,17 +283,17 @@ fn is_column(operand: &Scalar, column: ColumnId) -> bool {
     }
 }
 
-type ComparedValues<'s> = (Comparison, &'s Scalar, &'s Scalar);
+pub(super) type ComparedValues<'s> = (Comparison, &'s Scalar, &'s Scalar);
 
 /// Returns a comparison of values whose keys are alike, as it is written and with its sides swapped.
-fn comparisons_in(condition: &Scalar) -> Option<[ComparedValues<'_>; 2]> {
+pub(super) fn comparisons_in(condition: &Scalar) -> Option<[ComparedValues<'_>; 2]> {
     let (comparison, left, right) = match &condition.kind {
-        ScalarKind::Compare(comparison, left, right) => (*comparison, &**left, &**right),
-        ScalarKind::Call(procedure, operands) => {
-            let [left, right] = operands.as_slice() else { return None };
-            (comparison_of(procedure)?, left, right)
-        }
-        _ => return None,
+        ScalarKind::Not(negated) => match negated.as_comparison()? {
+            (Comparison::NotEqual, left, right) => (Comparison::Equal, left, right),
+            (Comparison::Distinct, left, right) => (Comparison::NotDistinct, left, right),
+            _ => return None,
+        },
+        _ => condition.as_comparison()?,
     };
     are_alike(left.pg_type, right.pg_type)
         .then_some([(comparison, left, right), (comparison.swapped(), right, left)])

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::{common::ScalarValue, logical_expr::Expr};
+use datafusion::logical_expr::Expr;
 use hypertide_distributed::lookup::WantedRows;
 use hypertide_runtime::Error;
-use hypertide_sql::{
-    binder::tree::{ColumnId, Scalar, ScalarKind},
-    pg_types::pg_type::PgType,
-};
+use hypertide_sql::binder::tree::{ColumnId, Scalar, ScalarKind};
 
 use super::{
     compiler::ProgramCompiler,
     key_tests::{FoundTest, KeyTest, TestValues, TestedTable},
+    optional_filter::OptionalFilter,
     steps::{ProgramRows, ProgramRun, TypedValue},
 };
 use crate::implied_tests::OrBranches;
@@ -97,13 +95,14 @@ impl ProgramCompiler<'_> {
         if !table.columns.iter().any(|(id, _)| read.contains(id)) {
             return coverage;
         }
-        if let Some((lifting, tested)) = as_optional(condition)
+        if let Some(OptionalFilter { lifting, tested, mut is_exact }) =
+            OptionalFilter::of(condition)
             && let Some(unless) = self.expression(&lifting, &[])
         {
-            let (first, mut is_exact) = (tests.len(), true);
+            let first = tests.len();
             for part in tested.conjuncts() {
                 // A test has room for only one such condition.
-                is_exact &= as_optional(part).is_none()
+                is_exact &= OptionalFilter::of(part).is_none()
                     && matches!(self.add_tests(part, table, keys, tests), TestCoverage::Exact);
             }
             tests.iter_mut().skip(first).for_each(|own| own.unless = Some(unless.clone()));
@@ -139,28 +138,6 @@ impl ProgramCompiler<'_> {
         })?;
         Some(BranchedTests { tests, branches, is_exact })
     }
-}
-
-/// Splits a condition such as `$1 IS NULL OR id = $1` into a part without columns, and the one that counts unless that is true.
-fn as_optional(condition: &Scalar) -> Option<(Scalar, &Scalar)> {
-    let parts = match &condition.kind {
-        ScalarKind::Or(parts) => parts.iter().collect(),
-        ScalarKind::Case(branches, Some(otherwise)) => match branches.as_slice() {
-            [(when, then)]
-                if then.kind == ScalarKind::Constant(ScalarValue::from(true))
-                    && when.outer_columns().is_empty() =>
-            {
-                vec![when, otherwise]
-            }
-            _ => return None,
-        },
-        _ => return None,
-    };
-    let (lifting, tested): (Vec<&Scalar>, Vec<_>) =
-        parts.into_iter().partition(|own| own.outer_columns().is_empty());
-    let ([_, ..], [tested]) = (lifting.as_slice(), tested.as_slice()) else { return None };
-    let kind = ScalarKind::Or(lifting.into_iter().cloned().collect());
-    Some((Scalar { kind, pg_type: PgType::BOOL }, tested))
 }
 
 fn branches_of(

@@ -259,7 +259,10 @@ impl JoinSource {
                 wanted.first = if earlier.count == 0 { Some(0) } else { first };
                 // The lists of several keys also find the rows that mix the values of two earlier ones.
                 let is_source = lookup.is_source && (tests.joined < 2 || earlier.count < 2);
-                Box::pin(lookup.fetch(wanted, is_source, run.context()?)).await?.into()
+                let ctx = run.context()?;
+                let filled = lookup.with_values(&run.execution, ctx).await?;
+                let lookup = filled.as_deref().unwrap_or(lookup);
+                Box::pin(lookup.fetch(wanted, is_source, ctx)).await?.into()
             }
             Self::Given(table) => {
                 let table: &RowsTable = table.downcast_ref().expect("the compiler has checked it");

@@ -12,7 +12,7 @@ use datafusion::{
         config::ConfigOptions,
         tree_node::{Transformed, TreeNode as _},
     },
-    logical_expr::{EmptyRelation, Expr, LogicalPlan, ident},
+    logical_expr::{EmptyRelation, Expr, LogicalPlan, expr::Placeholder, ident},
     optimizer::{Optimizer, OptimizerContext, simplify_expressions::SimplifyExpressions},
 };
 
@@ -147,20 +147,32 @@ impl OpenExpression {
             .map(Some)
     }
 
-    /// Returns the expression with these names for the columns at their positions; `None` if it has other inputs.
+    /// Returns the expression with these names for the columns at their positions, and [placeholders](Self::parameter_in) for the
+    /// parameters; `None` if it reads the clock.
     #[must_use]
     pub fn with_column_names(&self, names: &[&str]) -> Option<Expr> {
-        let name = |input: &ExpressionInput| match input {
-            ExpressionInput::Column(at) => names.get(*at).copied(),
-            ExpressionInput::Parameter(_) | ExpressionInput::Clock(_) => None,
-        };
-        let names: Vec<&str> = self.inputs.iter().map(name).collect::<Option<_>>()?;
+        let inputs =
+            self.inputs.iter().zip(self.schema.fields()).map(|(input, field)| match input {
+                ExpressionInput::Column(at) => names.get(*at).copied().map(ident),
+                ExpressionInput::Parameter(at) => Some(Expr::Placeholder(
+                    Placeholder::new_with_field(at.to_string(), Some(Arc::clone(field))),
+                )),
+                ExpressionInput::Clock(_) => None,
+            });
+        let inputs: Vec<Expr> = inputs.collect::<Option<_>>()?;
         let renamed = self.expr.clone().transform_up(|part| {
             let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
-            let name = names.get(self.schema.index_of_column(column)?);
-            Ok(Transformed::yes(ident(*name.expect("each field has its input"))))
+            let input = inputs.get(self.schema.index_of_column(column)?);
+            Ok(Transformed::yes(input.expect("each field has its input").clone()))
         });
         Some(renamed.expect("the schema has all columns of the expression").data)
+    }
+
+    /// Returns the position and the type of the parameter for which a part of such an expression stands.
+    #[must_use]
+    pub fn parameter_in(part: &Expr) -> Option<(usize, &DataType)> {
+        let Expr::Placeholder(Placeholder { id, field }) = part else { return None };
+        Some((id.parse().ok()?, field.as_ref()?.data_type()))
     }
 
     /// Plans an expression of a routine, which runs for one row. It may have records and functions of a session, but neither

@@ -65,6 +65,13 @@ const QUERIES: &[(&str, &str)] = &[
     ),
     ("name FROM named WHERE number = #", "1|2|4|9"),
     (
+        "id FROM c WHERE born IS NOT DISTINCT FROM date '2020-01-01' + nullif(#, 0) ORDER BY 1",
+        "1|0|9|2",
+    ),
+    ("id FROM c WHERE price >= coalesce(nullif(#, 0), price) ORDER BY 1", "3|0|9|2"),
+    ("id FROM c WHERE id = coalesce(nullif(#, 0)::bigint, id) AND ok ORDER BY 1", "3|0|4|6"),
+    ("id FROM c WHERE CASE WHEN nullif(#, 0) > 1 THEN ok ELSE true END ORDER BY 1", "2|0|1|3"),
+    (
         "o.id, c.mail FROM c JOIN o ON c.id = o.customer WHERE o.id BETWEEN # AND 60 ORDER BY 1",
         "40|45|59|61",
     ),
