@@ -109,24 +109,26 @@ impl BarrierWorld {
     }
 }
 
-/// Returns the number of states in which the routine shares a barrier and lacks a commit; `None` if it knows of one of these.
-fn explore(omitted: Option<OmittedRule>) -> Option<usize> {
+/// Returns the number of states in which the routine shares a barrier and lacks a commit, or one in which it knows of that.
+fn explore(omitted: Option<OmittedRule>) -> Result<usize, BarrierWorld> {
     let mut open = vec![BarrierWorld { omitted, ..BarrierWorld::default() }];
     let (mut seen, mut lagging) = (HashSet::new(), 0);
     while let Some(world) = open.pop() {
         if world.may_share() && world.applied < world.logged {
-            (world.known <= world.applied).then_some(())?;
+            if world.known > world.applied {
+                return Err(world);
+            }
             lagging += 1;
         }
         open.extend(world.successors().into_iter().filter(|next| seen.insert(next.clone())));
     }
-    Some(lagging)
+    Ok(lagging)
 }
 
 #[test]
 fn a_routine_sees_each_commit_that_it_can_know_of() {
     let lagging = explore(None).expect("it misses none");
-    assert!(lagging > 50, "only {lagging} states share a barrier");
+    assert!(lagging > 50, "only {lagging} states lack a commit");
 }
 
 #[test]
@@ -138,6 +140,6 @@ fn each_rule_of_sharing_is_needed() {
         OmittedRule::BarrierSettlesOnlyEarlierDoubts,
         OmittedRule::ClientEndsSharing,
     ] {
-        assert_eq!(explore(Some(rule)), None, "without {rule:?}");
+        assert!(explore(Some(rule)).is_err(), "without {rule:?}");
     }
 }

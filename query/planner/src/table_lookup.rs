@@ -38,8 +38,8 @@ use hypertide_sql::{
 };
 use hypertide_storage::IndexLookup;
 
-pub(crate) use self::buffered_rows::NEEDS_SENT_ROWS;
 use self::open_keys::{OpenKeys, with_nulls};
+pub(crate) use self::{buffered_rows::NEEDS_SENT_ROWS, open_keys::is_open};
 use super::{
     context::QueryContext, filtered_scan::expression_test::is_for_all_statements,
     rules::indexed_key, stored_table::StoredTable,

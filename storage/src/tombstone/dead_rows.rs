@@ -33,7 +33,7 @@ pub(crate) struct BlockFinding {
     alive: Option<BooleanBuffer>,
     /// True if there are none.
     is_dead: bool,
-    /// Those of them that no scan has found deleted since, and the first snapshot at which that holds. It moves on with each
+    /// The rows of `alive` that no scan has found deleted since, and the first snapshot at which that holds. It moves on with each
     /// delete, so slightly older readers still need `alive`.
     latest: Option<(Csn, BooleanBuffer)>,
     /// Comparisons that scans have spent on other deleted rows.

@@ -18,7 +18,7 @@ use crate::{
     compiled_expression::CompiledExpression,
     implied_tests::PrefixMatch,
     stored_table::StoredTable,
-    table_lookup::{TableLookup, as_key, check_count, comparable, key_values, needs_plan},
+    table_lookup::{TableLookup, as_key, check_count, comparable, is_open, key_values, needs_plan},
 };
 
 /// A test on the key at a position.
@@ -55,6 +55,8 @@ pub(super) struct TestedTable<'a> {
     pub(super) names: Vec<&'a str>,
     /// The columns of the rows to which it is joined.
     pub(super) earlier: &'a ColumnLayout,
+    /// True if its keys may read parameters.
+    pub(super) takes_open_keys: bool,
 }
 
 /// A condition in the form of a test.
@@ -255,8 +257,10 @@ impl ProgramCompiler<'_> {
 
     pub(super) fn key_of(&self, operand: &Scalar, table: &TestedTable<'_>) -> Option<Expr> {
         let expr = self.open(operand, table.columns)?.with_column_names(&table.names)?;
-        as_key(comparable(expr, operand.pg_type).ok()?, table.table)
-            .filter(|key| TableLookup::is_worth_testing(key, table.table, self.ctx))
+        as_key(comparable(expr, operand.pg_type).ok()?, table.table).filter(|key| {
+            !is_open(key)
+                || (table.takes_open_keys && TableLookup::has_index_for(key, table.table, self.ctx))
+        })
     }
 }
 

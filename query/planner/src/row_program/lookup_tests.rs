@@ -92,11 +92,14 @@ impl ProgramCompiler<'_> {
         tests: &mut Vec<KeyTest>,
     ) -> TestCoverage<'s> {
         let (read, mut coverage) = (condition.outer_columns(), TestCoverage::Partial);
-        if !table.columns.iter().any(|(id, _)| read.contains(id)) {
+        let own_columns = table.columns.iter().filter(|(id, _)| read.contains(id)).count();
+        if own_columns == 0 {
             return coverage;
         }
         if let Some(OptionalFilter { lifting, tested, mut is_exact }) =
             OptionalFilter::of(condition)
+            // `id = coalesce($1, earlier.id)` is the key of a join for any value.
+            && (is_exact || own_columns == read.len())
             && let Some(unless) = self.expression(&lifting, &[])
         {
             let first = tests.len();

@@ -19,7 +19,7 @@ pub(super) struct OptionalFilter {
     pub(super) lifting: Scalar,
     /// Unless `lifting` is true, it passes the same rows as the whole condition.
     pub(super) tested: Scalar,
-    /// True if all rows pass otherwise.
+    /// True if all rows pass whenever `lifting` is true.
     pub(super) is_exact: bool,
 }
 

@@ -53,14 +53,13 @@ impl OpenKeys {
 }
 
 impl TableLookup {
-    /// Returns false for a key that reads parameters and has no index. Its values would each cost a lookup that saves no scan.
-    pub(crate) fn is_worth_testing(key: &Expr, table: &StoredTable, ctx: &QueryContext) -> bool {
+    /// Returns true if an index serves a key, as one does that has any expression over the same columns.
+    pub(crate) fn has_index_for(key: &Expr, table: &StoredTable, ctx: &QueryContext) -> bool {
         let columns = &table.table().columns;
         let read: BTreeSet<usize> =
             key.column_refs().into_iter().filter_map(|own| columns.position(&own.name)).collect();
-        parameters_of(key).is_empty()
-            || Self::new(table.clone(), &Vec::from_iter(read), std::slice::from_ref(key), None, ctx)
-                .is_some_and(|lookup| lookup.is_indexed(0))
+        Self::new(table.clone(), &Vec::from_iter(read), std::slice::from_ref(key), None, ctx)
+            .is_some_and(|lookup| lookup.is_indexed(0))
     }
 
     /// Returns the lookup for one execution; `None` if this one serves all.
@@ -91,11 +90,17 @@ impl TableLookup {
     }
 }
 
-/// Returns a key with NULL for each parameter. That has the same columns and type, and so the same index.
+/// Returns true if a key reads parameters.
+pub(crate) fn is_open(key: &Expr) -> bool {
+    !parameters_of(key).is_empty()
+}
+
+/// Returns a key with NULL for each parameter. Its columns and its type suffice to find its index.
 pub(super) fn with_nulls(key: &Expr) -> Option<Expr> {
     fill(key, |_| None).ok()
 }
 
+/// Puts values in the places of the parameters, and NULL for those that have none.
 fn fill<'a>(
     key: &Expr,
     value_of: impl Fn(usize) -> Option<&'a ScalarValue>,

@@ -119,12 +119,12 @@ impl RunningStatement<'_> {
         let (schema, candidates, choices) = loop {
             let with_count = [self.values, &[ScalarValue::Int64(read)]].concat();
             let reading = self.collect_source(&with_count, || query.first_candidates(read));
-            let ((schema, candidates), skipped) =
+            let ((schema, candidates), skipped_by_replica) =
                 Box::pin(self.lock_beside(writer, query, counts, reading)).await?;
-            let is_locked = skipped.is_some();
+            let is_locked = skipped_by_replica.is_some();
             let choices = self.choose_rows(writer, query, &candidates, needed, is_locked).await?;
             let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
-            spare.note_skipped(skipped.unwrap_or_else(|| match chosen < needed {
+            spare.note_skipped(skipped_by_replica.unwrap_or_else(|| match chosen < needed {
                 true => candidates.count() - chosen,
                 false => count_skipped(choices.iter().map(|choice| &choice.mask)),
             }));
@@ -337,8 +337,8 @@ pub(super) fn count_candidates(
 /// Returns the number of rows that are not chosen, up to the last one that is.
 fn count_skipped<'a>(masks: impl IntoIterator<Item = &'a BooleanArray>) -> usize {
     let rows = masks.into_iter().flat_map(BooleanArray::values).enumerate();
-    let chosen = rows.filter(|(_, is_chosen)| *is_chosen).enumerate();
-    chosen.last().map_or(0, |(earlier, (at, _))| at - earlier)
+    let chosen = rows.filter_map(|(at, is_chosen)| is_chosen.then_some(at));
+    chosen.enumerate().last().map_or(0, |(earlier_chosen, at)| at - earlier_chosen)
 }
 
 fn count_locked([skip, fetch]: [Option<i64>; 2]) -> Option<i64> {

@@ -1,6 +1,7 @@
 //! Lookups whose keys or tests depend on the values of parameters.
 
 use super::{compare, must, sessions_of};
+use crate::Session;
 
 const TABLE: [&str; 6] = [
     "CREATE TABLE u (id int PRIMARY KEY, mail text, doc jsonb, price numeric, n int)",
@@ -74,6 +75,31 @@ fn an_optional_filter_finds_its_row_by_a_lookup_unless_it_is_lifted() {
                 .for_each(|sql| _ = must(&cluster, &mut session, sql));
         }
     }
+}
+
+#[test]
+fn a_parameter_costs_no_unique_key_join_key_or_limit() {
+    let (cluster, [mut session, ..]) = sessions_of(&TABLE);
+    must(&cluster, &mut session, "CREATE TABLE v (id int PRIMARY KEY, u int)");
+    must(&cluster, &mut session, "INSERT INTO v VALUES (1, 7), (2, 8)");
+    let uses = |session: &mut Session| {
+        let sql = "SELECT sum(idx_scan) FROM pg_stat_user_indexes WHERE indexrelname = 'by_price'";
+        must(&cluster, session, sql)
+    };
+    let before = uses(&mut session);
+    for change in [
+        "UPDATE u SET n = 1 WHERE id = 7 AND price + coalesce($1, 0) > 0",
+        "UPDATE u SET n = 1 FROM v WHERE v.id = 1 AND u.id = coalesce($1, v.u)",
+        "SELECT id FROM u WHERE n = coalesce($1, n) LIMIT 1 FOR UPDATE SKIP LOCKED",
+    ] {
+        for sql in [&format!("PREPARE p(int) AS {change}"), "BEGIN", "EXECUTE p(NULL)"] {
+            must(&cluster, &mut session, sql);
+        }
+        let taken = session.block.writer().unwrap().footprint().rows_taken_by_lookups;
+        assert_eq!(taken, 1, "{change}");
+        ["ROLLBACK", "DEALLOCATE p"].iter().for_each(|sql| _ = must(&cluster, &mut session, sql));
+    }
+    assert_eq!(uses(&mut session), before);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::{
     },
     rules::gives_order,
     stored_table::StoredTable,
-    table_lookup::TableLookup,
+    table_lookup::{TableLookup, is_open},
 };
 
 /// Number of rows beyond a limit that a lookup begins with, if later steps may drop some. With the greater one, listed keys
@@ -51,16 +51,27 @@ impl ProgramCompiler<'_> {
             Some(table.table().columns.columns.get(*at)?.name.as_str())
         };
         let names = scan.columns.iter().map(name).collect::<Option<_>>()?;
-        let tested = TestedTable { table, columns: &columns, names, earlier };
+        let mut tested =
+            TestedTable { table, columns: &columns, names, earlier, takes_open_keys: true };
         // A scan reads at least one column, and each only once.
         let mut read: BTreeSet<usize> = scan.columns.iter().map(|(_, at)| *at).collect();
         read.extend(read.is_empty().then_some(0).filter(|_| !scan.table.columns.is_empty()));
-        let ChosenTests { mut keys, tests, remaining, paired_by } =
-            self.choose_tests(conditions, &tested, &read)?;
+        let mut chosen = self.choose_tests(conditions, &tested, &read)?;
+        // In `id = $1 AND balance - $2 >= 0`, a lookup for each amount would save nothing.
+        if chosen.keys.iter().any(is_open) {
+            tested.takes_open_keys = false;
+            let closed = self.choose_tests(conditions, &tested, &read)?;
+            match lists_unique_key(&closed.tests.common, &closed.keys, table) {
+                true => chosen = closed,
+                false => tested.takes_open_keys = true,
+            }
+        }
+        let ChosenTests { mut keys, tests, remaining, paired_by } = chosen;
         let limit = limit.filter(|limit| limit.fetch.is_some());
         let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
         let has_scan_order = order.is_some();
-        let has_tests = !keys.is_empty();
+        let has_tests =
+            tests.branched.is_some() || tests.common.iter().any(|own| own.unless.is_none());
         let by_keys = limit.iter().flat_map(|limit| &limit.order).map_while(|by| {
             let &SortKey { ref expression, descending, nulls_first } = by;
             keys.push(self.key_of(expression, &tested)?);
