@@ -123,7 +123,7 @@ impl Peer {
     }
 
     /// Returns the node's current address: the one it registered last, or else the one from the formation of the group.
-    /// While that one does not respond, every other call uses the configured address.
+    /// If that one has failed last, it returns the configured address.
     fn address(&self) -> String {
         if let Some(configured) = self.peers.configured.get(&self.target)
             && configured.in_use.load(Ordering::Relaxed)
@@ -158,20 +158,22 @@ impl Peer {
 
     fn reply<T: DeserializeOwned>(
         &self,
+        address: &str,
         answer: Result<RaftReply, Status>,
     ) -> Result<T, RpcFailure> {
-        let body = answer.map_err(|status| self.failed(status))?.body;
+        let body = answer.map_err(|status| self.failed(address, status))?.body;
         let result: Result<T, IgnoredAny> = decode(&body).map_err(|error| broken(&error))?;
         result.map_err(|_| Unreachable::from_string("Raft has stopped on the other node").into())
     }
 
-    /// Classifies a call without an answer. If the node was not reached, the next call uses its other address.
-    fn failed(&self, status: Status) -> RpcFailure {
+    /// Classifies a call without an answer. If the node was not reached at this address, the next call uses its other one.
+    /// A heartbeat and an append often fail together, and must not undo each other's change.
+    fn failed(&self, address: &str, status: Status) -> RpcFailure {
         let failure = unreached(status.into());
         if let RPCError::Unreachable(_) = failure
             && let Some(configured) = self.peers.configured.get(&self.target)
         {
-            configured.in_use.fetch_xor(true, Ordering::Relaxed);
+            configured.in_use.store(address != configured.address, Ordering::Relaxed);
         }
         failure
     }
@@ -230,8 +232,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         let request = self.request(&rpc, option.hard_ttl()).map_err(|error| broken(&error))?;
-        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
-        self.reply(client.vote(request).await.map(Response::into_inner))
+        let address = self.address();
+        let mut client = self.peers.channels.raft(&address).map_err(unreached)?;
+        self.reply(&address, client.vote(request).await.map(Response::into_inner))
     }
 
     async fn full_snapshot(
@@ -266,9 +269,9 @@ impl Peer {
         within: Duration,
     ) -> Appended {
         let request = self.message(encode(rpc).map_err(|error| broken(&error))?);
-        let reply =
-            APPEND.call_within(&self.peers.channels, &self.address(), request, within).await;
-        let result = self.reply::<AppendAnswer>(reply)?.into_result(rpc);
+        let address = self.address();
+        let reply = APPEND.call_within(&self.peers.channels, &address, request, within).await;
+        let result = self.reply::<AppendAnswer>(&address, reply)?.into_result(rpc);
         result.ok_or_else(|| Unreachable::from_string("a conflict before the first entry").into())
     }
 
@@ -287,7 +290,8 @@ impl Peer {
         let head = encode(&SnapshotHead { vote, meta: (&meta).into(), bytes }).map_err(unread)?;
         let (messages, stream) = mpsc::channel(PIECES_MAX);
         let reading = tokio::spawn(self.clone().read_pieces(head, file, messages));
-        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
+        let address = self.address();
+        let mut client = self.peers.channels.raft(&address).map_err(unreached)?;
         let mut request = Request::new(tokio_stream::wrappers::ReceiverStream::new(stream));
         request.set_timeout(within);
         let answer = client.snapshot(request).await;
@@ -295,7 +299,7 @@ impl Peer {
         if let Ok(Err(error)) = reading.await {
             return Err(unread(error));
         }
-        Ok(self.reply(answer.map(Response::into_inner))?)
+        Ok(self.reply(&address, answer.map(Response::into_inner))?)
     }
 
     async fn read_pieces(
@@ -317,6 +321,54 @@ impl Peer {
             if piece.is_empty() || messages.send(self.message(piece)).await.is_err() {
                 return Ok(());
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::catalog::Catalog;
+
+    /// Returns an address at which each connection is closed.
+    async fn closing_address() -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            loop {
+                drop(listener.accept().await.unwrap());
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn calls_that_fail_together_lead_to_the_other_address() {
+        let (registered, configured) = (closing_address().await, closing_address().await);
+        let image = Image { applied: 0, catalog: Catalog::default() };
+        let peers = Peers {
+            cluster: ClusterId([7; 16]),
+            own: AccessId(1),
+            program_version: ClusterVersion::CURRENT,
+            channels: Channels::default(),
+            images: watch::channel(Arc::new(image)).1,
+            waiting: Arc::default(),
+            configured: Arc::new([(AccessId(2), configured.clone().into())].into()),
+        };
+        let peer = peers.client(2, registered.clone());
+        let heartbeat = AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let call = || peer.send_append(&heartbeat, Duration::from_secs(60));
+        for next in [&configured, &registered, &configured] {
+            let answers: [_; 2] = tokio::join!(call(), call()).into();
+            assert!(answers.iter().all(|own| matches!(own, Err(RPCError::Unreachable(_)))));
+            assert_eq!(&peer.address(), next);
         }
     }
 }
