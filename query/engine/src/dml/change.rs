@@ -25,7 +25,6 @@ pub(crate) mod row_by_row;
 mod row_locks;
 mod running_statement;
 mod skip_locked;
-pub(crate) mod spare_rows;
 mod unplanned;
 
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};

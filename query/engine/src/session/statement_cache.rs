@@ -16,6 +16,7 @@ pub(crate) mod changes;
 pub(crate) mod function_slots;
 pub(super) mod named;
 pub(crate) mod shapes;
+pub(crate) mod spare_rows;
 pub(crate) mod table_parts;
 mod table_slots;
 

@@ -11,11 +11,11 @@ use hypertide_sql::binder::{
 };
 use sqlparser::ast::Statement as Ast;
 
-use super::{check_rights, row_locks::count_candidates, spare_rows::SpareRows, table_of};
+use super::{check_rights, row_locks::count_candidates, table_of};
 use crate::{
     Prepared, Session,
     dml::update_delete::matched_rows::columns_to_delete_by,
-    session::{Frame, plan_query},
+    session::{Frame, plan_query, statement_cache::spare_rows::SpareRows},
 };
 
 /// Plans all parts of a statement without running them.

@@ -39,14 +39,14 @@ use hypertide_write::{
 
 use super::{
     PartResult, RunningStatement, TableChange, newer_rows::compare_matches,
-    parent_keys::ParentKeys, skip_locked::FreeRowSearch, spare_rows::SpareRows,
+    parent_keys::ParentKeys, skip_locked::FreeRowSearch,
 };
 use crate::{
     dml::update_delete::{
         taken_row::RowTaking,
         tombstones::{FEW_PLACES_MAX, place_rule},
     },
-    session::{Frame, resolve_table::find_lockable},
+    session::{Frame, resolve_table::find_lockable, statement_cache::spare_rows::SpareRows},
 };
 
 /// Factor by which SKIP LOCKED reads more rows if too many are held.

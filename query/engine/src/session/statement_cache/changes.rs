@@ -14,13 +14,11 @@ use hypertide_runtime::Error;
 use hypertide_sql::{binder::statement::BoundStatement, pg_types::pg_type::PgType};
 use sqlparser::ast::Statement as Ast;
 
-use super::{StatementForm, StatementHit, StatementKind, shapes::StatementShapes};
-use crate::{
-    dml::change::spare_rows::SpareRows,
-    session::{
-        Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram,
-        routines::lock,
-    },
+use super::{
+    StatementForm, StatementHit, StatementKind, shapes::StatementShapes, spare_rows::SpareRows,
+};
+use crate::session::{
+    Frame, frame::CatalogUse, plan_query::bind_change, point_changes::PointProgram, routines::lock,
 };
 
 /// Greatest number of idle instances of a statement.

@@ -25,12 +25,12 @@ impl Default for SpareRows {
 
 impl SpareRows {
     /// Returns the number for the next execution. It is a power of two, since a plan has an entry in its cache for each LIMIT.
-    pub(super) fn get(&self) -> i64 {
+    pub(crate) fn get(&self) -> i64 {
         self.0.load(Ordering::Relaxed).next_power_of_two() as i64
     }
 
     /// Notes that an execution has passed over so many rows.
-    pub(super) fn note_skipped(&self, skipped: usize) {
+    pub(crate) fn note_skipped(&self, skipped: usize) {
         let before = self.0.load(Ordering::Relaxed);
         let wanted = (before - before.div_ceil(DECAY_SHARE)).max(skipped.saturating_mul(2));
         self.0.store(wanted.clamp(*BOUNDS.start(), *BOUNDS.end()), Ordering::Relaxed);
