@@ -8,16 +8,30 @@ use std::sync::Arc;
 use datafusion::{
     common::tree_node::TreeNodeRecursion,
     error::Result,
-    physical_expr::{PhysicalExpr, ScalarFunctionExpr},
-    physical_plan::{ExecutionPlan, filter::FilterExec, projection::ProjectionExec},
+    physical_expr::{PhysicalExpr, ScalarFunctionExpr, conjunction, split_conjunction},
+    physical_plan::{
+        ExecutionPlan,
+        filter::{FilterExec, FilterExecBuilder},
+        limit::LocalLimitExec,
+        projection::ProjectionExec,
+        repartition::RepartitionExec,
+    },
 };
 use hypertide_distributed::{ChunkScanExec, Spread};
 
-use super::{expression_lookups::with_lookups, fragment_below, scan_filters};
+use super::{expression_lookups::with_lookups, fragment_below, scan_filters, sort_and_limit};
 use crate::{catalog_function, rules::with_inputs};
 
 /// Moves a filter or projection into the fragment below it.
 pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    if let Some(filter) = node.downcast_ref::<FilterExec>() {
+        if needs_access_node(filter.predicate()) {
+            return push_first_conditions(filter);
+        }
+        if let Some(fetch) = node.fetch() {
+            return push_limited(node, fetch);
+        }
+    }
     let Some(input) = input_of(node) else { return Ok(None) };
     let Some(fragment) = fragment_below(input) else { return Ok(None) };
     if !can_travel(node)? {
@@ -33,10 +47,36 @@ pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn Execu
     Ok(Some(Arc::new(fragment.with_inner(with_lookups(inner)?, Spread::Any))))
 }
 
-/// Returns the input of a filter or projection.
+/// Moves the conditions of a filter that precede the first one which needs the access node. That one may guard the later ones.
+fn push_first_conditions(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let mut first: Vec<_> = split_conjunction(filter.predicate()).into_iter().cloned().collect();
+    let rest = first.split_off(first.iter().take_while(|own| !needs_access_node(own)).count());
+    if first.is_empty() {
+        return Ok(None);
+    }
+    let input = filter.input();
+    let first = Arc::new(FilterExec::try_new(conjunction(first), Arc::clone(input))?);
+    let Some(mut rows) = push(&(first as _))? else { return Ok(None) };
+    if input.is::<RepartitionExec>() {
+        rows = with_input(input, rows)?;
+    }
+    let rest = FilterExecBuilder::from(filter).with_input(rows).with_predicate(conjunction(rest));
+    Ok(Some(Arc::new(rest.build()?)))
+}
+
+/// Moves a filter that ends after some rows of each partition, as a filter and a limit.
+fn push_limited(
+    filter: &Arc<dyn ExecutionPlan>,
+    fetch: usize,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let unlimited = filter.with_fetch(None).expect("a filter can lose its limit");
+    let Some(fragment) = push(&unlimited)? else { return Ok(None) };
+    sort_and_limit::push(&(Arc::new(LocalLimitExec::new(fragment, fetch)) as _))
+}
+
+/// Returns the input of a projection, or of a filter without a limit.
 pub(super) fn input_of(node: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn ExecutionPlan>> {
     if let Some(filter) = node.downcast_ref::<FilterExec>() {
-        // A filter with a limit would return that many rows from every node.
         return filter.fetch().is_none().then(|| filter.input());
     }
     node.downcast_ref::<ProjectionExec>().map(ProjectionExec::input)
