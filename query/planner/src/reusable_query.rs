@@ -48,7 +48,7 @@ pub struct ReusableQuery {
 impl ReusableQuery {
     /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
     pub fn new(query: &BoundQuery, example: &Environment, ctx: &QueryContext) -> Option<Self> {
-        let template = QueryTemplate::of(query, example.style)
+        let template = QueryTemplate::of(query, example.style, None)
             .filter(|_| !query.relation.any(&mut is_slot_call));
         let scan = template.and_then(|template| ReusableScan::new(query, template, example, ctx));
         let program = RowProgram::new(query, &query.parameters, example.style, ctx);

@@ -25,7 +25,7 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
         RowsTable,
-        tree::{BoundQuery, ColumnId, OutputColumn, Relation, Scalar, ScalarKind},
+        tree::{BoundQuery, ColumnId, OutputColumn, Relation, Scalar, ScalarKind, SessionValue},
     },
     lower::QueryTemplate,
     pg_types::pg_type::PgType,
@@ -173,6 +173,30 @@ impl ProgramCompiler<'_> {
         }))
         .then_some(())?;
         relation.each_definition(&mut |id| ids.push(id));
+        let plan = self.plan_operator(relation.clone(), &inputs, &ids, None).or_else(|| {
+            // Some functions read the clock by themselves, as for `'now'` in a document.
+            let [input] = inputs.as_mut_slice() else { return None };
+            let clock = self.new_column_id();
+            let kind = ScalarKind::Session(SessionValue::TransactionStart);
+            self.add_column(input, clock, &Scalar { kind, pg_type: PgType::TIMESTAMPTZ })?;
+            self.plan_operator(relation, &inputs, &ids, Some(clock))
+        })?;
+        let types = plan.logical.schema().fields().iter().map(|field| field.data_type().clone());
+        let columns = ids.into_iter().zip(types).collect();
+        let inputs = inputs.into_iter().map(|input| Some(input.close(None)?.0));
+        let step = OperatorStep { inputs: inputs.collect::<Option<_>>()?, plan };
+        self.has_operators = true;
+        Some(OpenPipeline::of(JoinSource::Operator(step), columns))
+    }
+
+    /// Plans the columns `ids` of a relation over tables that stand for its inputs. One of these may have the `clock` as a column.
+    fn plan_operator(
+        &self,
+        mut relation: Relation,
+        inputs: &[OpenPipeline],
+        ids: &[ColumnId],
+        clock: Option<ColumnId>,
+    ) -> Option<Arc<OperatorPlan>> {
         let (mut sources, mut pending) = (Vec::new(), inputs.iter());
         relation.each_input_mut(&mut |place| {
             let columns = &pending.next().expect("each input has its pipeline").columns;
@@ -185,16 +209,10 @@ impl ProgramCompiler<'_> {
             sources.push(source);
             *place = scan.relation;
         });
-        let logical =
-            QueryTemplate::of(&query_of(relation, ids.iter().copied()), self.style)?.shape;
+        let query = query_of(relation, ids.iter().copied());
+        let logical = QueryTemplate::of(&query, self.style, clock)?.shape;
         (!logical.exists(|node| Ok(has_shared_state(node))).ok()?).then_some(())?;
-        let types = logical.schema().fields().iter().map(|field| field.data_type().clone());
-        let columns = ids.into_iter().zip(types).collect();
-        let plan = Arc::new(OperatorPlan { logical, sources, physical: OnceLock::new() });
-        let inputs = inputs.into_iter().map(|input| Some(input.close(None)?.0));
-        let step = OperatorStep { inputs: inputs.collect::<Option<_>>()?, plan };
-        self.has_operators = true;
-        Some(OpenPipeline::of(JoinSource::Operator(step), columns))
+        Some(Arc::new(OperatorPlan { logical, sources, physical: OnceLock::new() }))
     }
 
     /// Replaces the parameters and the clock in an expression by new columns of a pipeline.

@@ -142,6 +142,8 @@ struct Lowering<'a> {
     /// Arguments that only the session knows.
     calls: KernelCalls,
     statement_start: Expr,
+    /// Column that holds the start of the transaction, for the functions over its table.
+    clock_column: Option<ColumnId>,
     strictness: Strictness,
     /// True if a strict plan would differ from this one.
     strict_differs: bool,
@@ -163,6 +165,7 @@ impl<'a> Lowering<'a> {
             environment,
             calls: KernelCalls { style, now },
             statement_start: timestamp(environment.statement_start),
+            clock_column: None,
             strictness,
             strict_differs: false,
             ignores_demand: false,

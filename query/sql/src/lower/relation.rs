@@ -89,12 +89,15 @@ impl Lowering<'_> {
             Ok((*id, Column::new(Some(name.clone()), field.name())))
         };
         let columns = scan.columns.iter().map(column).collect::<Result<BTreeMap<_, _>, Error>>()?;
-        let rows = Rows::new(plan, columns);
+        let mut rows = Rows::new(plan, columns);
         // A computed column could otherwise have the same name.
-        match rows.columns.values().any(|column| is_computed_name(&column.name)) {
-            true => self.renamed_table(rows),
-            false => Ok(rows),
+        if rows.columns.values().any(|column| is_computed_name(&column.name)) {
+            rows = self.renamed_table(rows)?;
         }
+        if let Some(clock) = self.clock_column.and_then(|id| rows.columns.get(&id)) {
+            self.calls.now = Expr::Column(clock.clone());
+        }
+        Ok(rows)
     }
 
     /// Gives all columns new names.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Error,
-    binder::tree::{BoundQuery, Cast, Relation, Scalar, ScalarKind, TableScan},
+    binder::tree::{BoundQuery, Cast, ColumnId, Relation, Scalar, ScalarKind, TableScan},
     pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
@@ -31,9 +31,14 @@ pub struct QueryTemplate {
 }
 
 impl QueryTemplate {
-    /// Splits a query; `None` if it reads parameters or the clock elsewhere, or if it cannot be planned.
+    /// Splits a query; `None` if it reads parameters or the clock elsewhere, or if it cannot be planned. With a `clock_column`,
+    /// the functions over its table read the start of the transaction from there.
     #[must_use]
-    pub fn of(query: &BoundQuery, style: TextStyle) -> Option<Self> {
+    pub fn of(
+        query: &BoundQuery,
+        style: TextStyle,
+        clock_column: Option<ColumnId>,
+    ) -> Option<Self> {
         let mut unfiltered = query.clone();
         let conditions = take_conditions(&mut unfiltered.relation);
         // Without parameters, any use of one fails. A use of the clock fails, or leaves a placeholder in the plan.
@@ -44,6 +49,7 @@ impl QueryTemplate {
         let clock = Placeholder::new_with_field("$clock".to_owned(), Some(Arc::new(field)));
         lowering.statement_start = Expr::Placeholder(clock);
         lowering.calls.now = lowering.statement_start.clone();
+        lowering.clock_column = clock_column;
         let lowered = lower_with(lowering, &unfiltered).ok()?;
         let is_fixed = !lowered.strict_differs && !has_placeholder(&lowered.plan);
         is_fixed.then_some(Self { shape: lowered.plan, conditions })

@@ -161,6 +161,15 @@ const QUERIES: &[(&str, &str)] = &[
         "o.id, n FROM o, generate_series(1, o.customer / 10) WITH ORDINALITY s (n, m) WHERE o.id IN (#, 3) AND m < 4 ORDER BY 1, 2",
         "5|1|7|50",
     ),
+    (
+        "mail, r.* FROM jsonb_to_recordset(#) r (id int, day date) JOIN c USING (id) ORDER BY 2",
+        r#"'[{"id": 1, "day": "2020-02-02"}, {"id": 4}]'|'[]'|'[{"id": "x"}]'|'[{"id": 2}]'"#,
+    ),
+    (
+        "id, seen = now() FROM c, json_to_record(#) r (seen timestamptz) WHERE id = 1",
+        r#"'{"seen": "now"}'|'{}'|'{"seen": "epoch"}'"#,
+    ),
+    ("max(mail::text::date) FROM c JOIN o USING (id) WHERE id = #", "99|98|9"),
     ("id, n FROM c, generate_series(id, 1, -1) n WHERE id = #", "3|1|99"),
     (
         "id, part FROM o LEFT JOIN unnest(string_to_array(password, '1')) part ON part <> '' WHERE id = # ORDER BY 2",
@@ -233,6 +242,10 @@ const CHANGES: &[(&str, &str)] = &[
     (
         "INSERT INTO o SELECT n, 1 FROM generate_series(3000, 3009) n WHERE n > # RETURNING id",
         "3008|3007|3009",
+    ),
+    (
+        "INSERT INTO o SELECT * FROM json_populate_recordset(NULL::o, #) RETURNING *",
+        r#"'[{"id": 4000, "total": 1}, {"id": 4001}]'|'[{"id": 4002}]'|'[{"id": 4000}]'|'{}'"#,
     ),
 ];
 
