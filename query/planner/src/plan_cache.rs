@@ -14,11 +14,13 @@ mod local_plans;
 mod plan_copy;
 mod query_shape;
 mod shape_calls;
+mod shape_constants;
 mod shape_sources;
 mod slot_conditions;
 
 use std::{
     collections::VecDeque,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -36,7 +38,7 @@ use hypertide_proto::predicate::Term;
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
 use hypertide_sql::lower::only_projects;
 
-use self::{local_plans::LocalPlans, shape_sources::SourceKind};
+use self::{local_plans::LocalPlans, shape_constants::ConstantHistory, shape_sources::SourceKind};
 use super::{
     cagg::cagg_table::CaggTable,
     catalog_function::calls_catalog_function,
@@ -59,7 +61,10 @@ pub(super) async fn physical_plan(
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let scan = ScanShape::split(plan, ctx.statement())?;
-    let plans = scan.as_ref().and_then(|(shape, _)| ctx.plan_cache()?.plans_of(shape));
+    let plans = scan.as_ref().and_then(|(shape, rows)| {
+        let may_have_slots = rows.tests.is_empty() && !only_projects(&shape.plan);
+        ctx.plan_cache()?.plans_of(shape, may_have_slots)
+    });
     let planned = match (scan, plans) {
         (Some((_, rows)), Some(plans)) => {
             return match plans.cached(&rows, ctx)? {
@@ -110,6 +115,7 @@ pub(super) struct PlanCache {
     plans: GenerationCache<PlanKey, KeptPlans, GENERATION_SHAPES>,
     /// Hashes of the keys that were planned, but perhaps not kept.
     sightings: GenerationCache<u64, (), GENERATION_SHAPES>,
+    constants: ConstantHistory,
 }
 
 /// A shape. Plans that differ only in the tables of their scans are equal, so it also has these.
@@ -117,13 +123,29 @@ pub(super) struct PlanCache {
 struct PlanKey {
     plan: LogicalPlan,
     sources: Vec<SourceKind>,
-    is_nested: bool,
+    kind: ShapeKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum ShapeKind {
+    FilteredScan,
+    Query,
+    /// The plan of a continuous aggregate within a query.
+    Nested,
+}
+
+impl PlanKey {
+    fn with_plan(&self, plan: LogicalPlan) -> Self {
+        Self { plan, sources: self.sources.clone(), kind: self.kind }
+    }
 }
 
 #[derive(Clone)]
 enum KeptPlans {
     Scan(Arc<ShapePlans>),
     Local(Arc<LocalPlans>),
+    /// The optimizer makes use of the constants for which the shape has slots.
+    NeedsConstants,
 }
 
 /// The plans of one shape for rows with different traits. The oldest comes first.
@@ -152,26 +174,46 @@ impl<V> PlanVariants<V> {
 }
 
 impl PlanCache {
-    /// Returns the plans of a shape, of which there may be none yet; `None` if its plans must not be cached.
-    pub(super) fn plans_of(&self, shape: &ScanShape) -> Option<Arc<ShapePlans>> {
+    /// Returns the plans of a shape, of which there may be none yet; `None` if its plans must not be cached. If it `may_have_slots`,
+    /// also `None` for the first use of a shape whose constants vary: one of the [`local_plans`] serves them all.
+    pub(super) fn plans_of(
+        &self,
+        shape: &ScanShape,
+        may_have_slots: bool,
+    ) -> Option<Arc<ShapePlans>> {
         if !is_worth_caching(&shape.plan) {
             return None;
         }
         let table = shape.table.table();
         let sources = vec![SourceKind::Stored(table.id)];
-        let key = PlanKey { plan: shape.plan.clone(), sources, is_nested: false };
+        let key = PlanKey { plan: shape.plan.clone(), sources, kind: ShapeKind::FilteredScan };
         if let Some(KeptPlans::Scan(plans)) = self.plans.get(&key)
             && plans.shape.table.table().has_definition_of(table)
         {
             return Some(plans);
         }
-        is_small(&shape.plan).then(|| {
-            let plans =
-                Arc::new(ShapePlans { shape: shape.clone(), variants: PlanVariants::new() });
-            self.plans.insert(key, KeptPlans::Scan(Arc::clone(&plans)));
-            plans
-        })
+        is_small(&shape.plan).then_some(())?;
+        if may_have_slots && !self.was_seen(&key) && self.constants.take_varying(&key).is_some() {
+            return None;
+        }
+        let plans = Arc::new(ShapePlans { shape: shape.clone(), variants: PlanVariants::new() });
+        self.plans.insert(key, KeptPlans::Scan(Arc::clone(&plans)));
+        Some(plans)
     }
+
+    /// Notes the use of a shape that has no plans, and returns true if there was an earlier one.
+    fn was_seen(&self, key: &PlanKey) -> bool {
+        let hash = hash_of(key);
+        let was_seen = self.sightings.get(&hash).is_some();
+        if !was_seen {
+            self.sightings.insert(hash, ());
+        }
+        was_seen
+    }
+}
+
+fn hash_of(value: &impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
 /// The plans of one shape, without chunks and conditions.

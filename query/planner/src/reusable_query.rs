@@ -92,7 +92,7 @@ impl ReusableScan {
             let parts = exprs.iter().flat_map(split_conjunction);
             (has_null || divide_conditions(&shape.table, parts).is_some()).then_some(())?;
         }
-        let plans = ctx.plan_cache()?.plans_of(&shape)?;
+        let plans = ctx.plan_cache()?.plans_of(&shape, false)?;
         Some(Self { conditions, plans, terms: first_terms(&shape.plan), columns })
     }
 

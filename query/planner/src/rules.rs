@@ -20,6 +20,7 @@ mod lazy_coalesce;
 mod lost_orders;
 mod merge_by_time;
 mod nan_comparison;
+mod operator_rewrite;
 mod partial_merge;
 mod prepare_expressions;
 mod push_down;
@@ -54,6 +55,7 @@ pub use join_keys::connect_indexed_scans;
 pub(crate) use join_keys::filter_by_join_keys;
 pub use join_parts::JoinParts;
 pub(crate) use json_members::read_used_members;
+pub(crate) use operator_rewrite::OperatorRewrite;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{

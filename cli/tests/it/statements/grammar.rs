@@ -37,6 +37,11 @@ impl Grammar {
         Self(rules)
     }
 
+    /// Gives a part another form.
+    pub(crate) fn add_form(&mut self, part: &str, form: &str) {
+        self.0.get_mut(part).expect("the grammar has the part").all.push(form.to_owned());
+    }
+
     /// Returns the statements that create and fill the tables of the queries.
     pub(crate) fn tables() -> Vec<String> {
         statements(&read_beside("tables.sql"))

@@ -15,7 +15,7 @@ const TABLES: &str = "
         AS $$BEGIN RETURN x * coalesce(current_setting('my.scale', true), '2')::int; END$$";
 
 /// Queries that have one plan for all values of `#`.
-const SHARED: [&str; 27] = [
+const SHARED: &[&str] = &[
     "t, v - lag(v) OVER (ORDER BY t) FROM m WHERE id = #",
     "* FROM (SELECT t, id, rank() OVER (PARTITION BY id ORDER BY t) AS n FROM m) r WHERE n = 2 AND id = #",
     "id, sum(v) FROM m WHERE t > # GROUP BY id HAVING count(*) > 3",
@@ -45,26 +45,59 @@ const SHARED: [&str; 27] = [
     "t, v FROM _timescaledb_internal._dist_hyper_1_1_chunk WHERE id = #",
 ];
 
-/// Queries whose condition must not reach a scan, or not all of them.
-const UNSHARED: [&str; 5] = [
+/// The same for constants that no scan can test.
+const UNTESTED: &[&str] = &[
     "* FROM (SELECT t, id FROM m ORDER BY t LIMIT 25) r WHERE id = #",
     "* FROM (SELECT id, rank() OVER (ORDER BY t) FROM m) r WHERE id = #",
+    "name, t FROM d FULL JOIN m ON m.id = d.id AND t = #",
+    "t, v FROM m WHERE v <> # AND t < 50",
+    "t, v FROM m WHERE t > 5 AND 10 / (v - #) > 1 AND v <> #",
+    "count(*) FILTER (WHERE v > #), count(*) FILTER (WHERE v > 9 - #) FROM m",
+    "t, v FROM m WHERE t / 2 < # AND scaled(v) <> 2 AND 1 / (v - 1) >= 0",
+    "t, v FROM m WHERE id = # OR v = #",
+    "t, v FROM m WHERE t::text LIKE '%' || # OR v::text LIKE '%' || #",
+    "t, ARRAY[id, v] FROM m WHERE ARRAY[id, v] && ARRAY[#]",
+    "id, max(v * #) + # FROM m GROUP BY id",
+    "count(*) FILTER (WHERE v > #), sum(t) FILTER (WHERE v > #) FROM m",
+    "time_bucket(10 * #, t), count(*) FROM m GROUP BY 1",
+    "id, sum(v) FROM m GROUP BY id HAVING avg(v) > 3 + # / 10.0",
+    "id, 'of ' || #, sum(sum(v - #)) OVER (ORDER BY id) FROM m GROUP BY id",
+    "t, CASE WHEN t > 999 THEN 1 / (# - 8) ELSE scaled(v + #) END FROM m WHERE t < 5",
+    "name, count(*) FROM m JOIN d USING (id) WHERE name LIKE '%' || # GROUP BY 1",
+    "name, t FROM m JOIN d ON m.id = d.id AND t + d.id < 9 * #",
+    "id, max(t) FROM m WHERE now() - to_timestamp(t) > '1 day' GROUP BY id",
+];
+
+/// Queries whose constant shapes the plan.
+const UNSHARED: &[&str] = &[
     "* FROM (SELECT t, id FROM m UNION ALL SELECT 0, 5 FROM d) u WHERE id = #",
     "name, t FROM d LEFT JOIN m ON m.id = d.id AND d.id = #",
-    "name, t FROM d FULL JOIN m ON m.id = d.id AND t = #",
+    "* FROM (SELECT t, id FROM m ORDER BY t LIMIT #) r",
+    "m.t, n.t FROM m JOIN m n ON n.t = time_bucket(10, m.t) WHERE m.t > 190 + #",
 ];
 
 #[tokio::test]
 async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
+    assert_eq!(find_planned(SHARED, &["1", "2", "5", "7", "NULL::int"]).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn other_constants_share_a_plan_unless_they_shape_it() {
+    let values = ["1", "2", "5", "7", "3", "8", "NULL::int"];
+    assert_eq!(find_planned(&[UNTESTED, UNSHARED].concat(), &values).await, UNSHARED);
+}
+
+/// Compares the answers for each value with those without a cache. Returns the queries of which at most one found a plan there.
+async fn find_planned<'a>(queries: &[&'a str], values: &[&str]) -> Vec<&'a str> {
     let cluster = Cluster::start(1, 2);
     let (client, judge) = (cluster.connect("a1").await, cluster.connect("a1").await);
     client.batch_execute(TABLES).await.unwrap();
     judge.batch_execute("SET hypertide.enable_plan_cache = off").await.unwrap();
     let hits = || count_hits(&cluster);
     let mut planned = Vec::new();
-    for query in SHARED.into_iter().chain(UNSHARED) {
+    for &query in queries {
         let before = hits();
-        for value in ["1", "2", "5", "7", "NULL::int"] {
+        for value in values {
             let sql = format!("SELECT {} ORDER BY 1, 2", query.replace('#', value));
             let found = format_answer(&client, &sql).await;
             assert_eq!(found, format_answer(&judge, &sql).await, "{sql}");
@@ -75,7 +108,20 @@ async fn other_constants_share_a_plan_wherever_scans_can_test_them() {
             planned.push(query);
         }
     }
-    assert_eq!(planned, UNSHARED);
+    planned
+}
+
+#[tokio::test]
+async fn constants_that_share_a_plan_still_exclude_chunks() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    client.batch_execute(TABLES).await.unwrap();
+    for (time, chunks) in [(1001, 0), (1002, 0), (1003, 0), (7, 1), (1004, 0)] {
+        let sql = format!("EXPLAIN VERBOSE SELECT count(*) FROM m WHERE t = {time} OR t > 2000");
+        let plan = format_answer(&client, &sql).await;
+        assert_eq!(plan.matches("chunks read=1").count(), chunks, "{plan}");
+    }
+    assert!(count_hits(&cluster) > 0);
 }
 
 #[tokio::test]

@@ -55,14 +55,44 @@ async fn random_queries_run_over_empty_time_ranges() {
     compare_with_judge(&setup).await;
 }
 
+/// The later ones of such queries can run by the plan of the earlier ones.
+#[tokio::test]
+async fn random_queries_run_again_with_other_constants() {
+    let mut grammar = Grammar::load();
+    grammar.add_form("small", "<small>");
+    grammar.add_form("word", "<word>");
+    let values = [("2", "'é'"), ("3", "'c'"), ("(-1)", "''"), ("1", "'a'"), ("0", "'a%'")];
+    compare_queries("constants", &Grammar::tables(), &|random| {
+        let query = grammar.generate("query", random);
+        let mut texts = Vec::from(
+            values.map(|(small, word)| query.replace("<small>", small).replace("<word>", word)),
+        );
+        texts.retain(|text| *text != query);
+        texts
+    })
+    .await;
+}
+
 async fn compare_with_judge(setup: &[String]) {
+    let grammar = Grammar::load();
+    compare_queries(&setup.len().to_string(), setup, &|random| {
+        vec![grammar.generate("query", random)]
+    })
+    .await;
+}
+
+async fn compare_queries(
+    name: &str,
+    setup: &[String],
+    next_queries: &dyn Fn(&mut StdRng) -> Vec<String>,
+) {
     let mut progress = Progress::start(QUERIES);
     let cluster = Cluster::start(1, 3);
     let client = cluster.connect("a1").await;
     for statement in setup {
         client.batch_execute(statement).await.expect(statement);
     }
-    let judge = connect_judge(&cluster, setup, progress.seed).await;
+    let judge = connect_judge(&cluster, setup, &format!("compared_{}_{name}", progress.seed)).await;
     let grammar = Grammar::load();
     let mut random = StdRng::seed_from_u64(progress.seed);
     let mut setting = String::new();
@@ -72,27 +102,28 @@ async fn compare_with_judge(setup: &[String]) {
             client.batch_execute(&setting).await.expect(&setting);
             judge.batch_execute(&setting).await.expect(&setting);
         }
-        let query = grammar.generate("query", &mut random);
-        let wanted = answer(&judge, &query).await;
-        let found = answer(&client, &query).await;
-        progress.count(sqlstate(&found).is_some());
-        if found.starts_with(&format!("{ANSWER}internal")) || !agree(&wanted, &found) {
-            let only_wanted = lines_missing_in(&wanted, &found);
-            let only_found = lines_missing_in(&found, &wanted);
-            progress
-                .report(&query, &format!("{setting}\nwanted: {only_wanted}\nfound: {only_found}"));
+        for query in next_queries(&mut random) {
+            let wanted = answer(&judge, &query).await;
+            let found = answer(&client, &query).await;
+            progress.count(sqlstate(&found).is_some());
+            if found.starts_with(&format!("{ANSWER}internal")) || !agree(&wanted, &found) {
+                let only_wanted = lines_missing_in(&wanted, &found);
+                let only_found = lines_missing_in(&found, &wanted);
+                let finding = format!("{setting}\nwanted: {only_wanted}\nfound: {only_found}");
+                progress.report(&query, &finding);
+            }
         }
     }
     progress.finish();
 }
 
-async fn connect_judge(cluster: &Cluster, setup: &[String], seed: u64) -> Client {
+async fn connect_judge(cluster: &Cluster, setup: &[String], database: &str) -> Client {
     let Ok(server) = std::env::var("HYPERTIDE_COMPARE_WITH") else {
         let judge = cluster.connect("a1").await;
         judge.batch_execute(NO_SHORT_CUTS).await.expect("the settings exist");
         return judge;
     };
-    let judge = new_database(&server, &format!("compared_{seed}_{}", setup.len())).await;
+    let judge = new_database(&server, database).await;
     for statement in setup.iter().filter(|sql| !is_for_hypertide_only(sql)) {
         judge.batch_execute(statement).await.expect(statement);
     }

@@ -21,8 +21,9 @@ use hypertide_distributed::CHUNK_COLUMN;
 
 use super::{
     PlanCache,
-    local_plans::LocalPlans,
+    local_plans::{FoundPlans, LocalPlans},
     query_shape::QueryShape,
+    shape_constants::{ShapeConstants, has_constant_slot},
     shape_sources::{ShapeSource, SourceSlot},
     slot_conditions::SlotConditions,
 };
@@ -38,6 +39,7 @@ const PASSING_SHARE: u64 = 5;
 /// A shape in one execution.
 pub(super) struct LinkedShape {
     pub(super) plans: Arc<LocalPlans>,
+    pub(super) constants: ShapeConstants,
     /// True if no optimizer has run for it, nor for a nested shape.
     pub(super) was_cached: bool,
     /// True if other executions can use its operators.
@@ -69,7 +71,7 @@ impl ShapeLinker<'_> {
         has_other_tables: bool,
     ) -> BoxFuture<'a, Result<Option<LinkedShape>>> {
         Box::pin(async move {
-            let (plans, was_cached) = self.find_plans(shape)?;
+            let FoundPlans { plans, constants, was_cached } = self.find_plans(shape)?;
             if plans.needs_functions {
                 return Ok(None);
             }
@@ -80,6 +82,13 @@ impl ShapeLinker<'_> {
             let mut inputs = Vec::new();
             let mut shares_operators = plans.number.is_some() && !shape.has_own_operators;
             let has_several = shape.sources.len() > 1;
+            if !constants.is_empty() {
+                // The order of joins follows from the share of a sample that passes each filter.
+                let is_estimated = has_several
+                    && scans_of(&plan).iter().flat_map(|own| &own.filters).any(has_constant_slot);
+                shares_operators &= !is_estimated;
+                plan = constants.put_into_conditions(plan, is_estimated)?;
+            }
             for scan in scans_of(&plan) {
                 let source = shape.source_of(SourceSlot::of_scan(scan));
                 inputs.push(match source {
@@ -101,19 +110,20 @@ impl ShapeLinker<'_> {
             }
             let is_new = |input: &_| matches!(input, ScanInput::Nested(own, _) if !own.was_cached);
             let was_cached = was_cached && !inputs.iter().any(is_new);
-            Ok(Some(LinkedShape { plans, was_cached, shares_operators, plan, inputs }))
+            Ok(Some(LinkedShape { plans, constants, was_cached, shares_operators, plan, inputs }))
         })
     }
 
-    /// Fills slots until none is stranded. Also returns true if all plans on the way came from the cache.
-    fn find_plans(&self, shape: &mut QueryShape) -> Result<(Arc<LocalPlans>, bool)> {
+    /// Fills slots until none is stranded. The plans count as cached if all on the way were.
+    fn find_plans(&self, shape: &mut QueryShape) -> Result<FoundPlans> {
         let mut were_cached = true;
         loop {
-            let (plans, was_cached) = self.cache.local_plans_of(shape, self.ctx)?;
-            were_cached &= was_cached;
+            let found = self.cache.local_plans_of(shape, self.ctx)?;
+            were_cached &= found.was_cached;
+            let plans = &found.plans;
             let stranded = &plans.stranded | &self.find_untestable(&plans.optimized, shape);
             if stranded.is_empty() {
-                return Ok((plans, were_cached));
+                return Ok(FoundPlans { was_cached: were_cached, ..found });
             }
             let plan = std::mem::take(&mut shape.plan);
             shape.plan = self.conditions.put_into(plan, &|at| stranded.contains(&at))?;

@@ -5,7 +5,6 @@
 
 use std::{
     collections::BTreeSet,
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     iter::zip,
     sync::{
         Arc,
@@ -18,13 +17,15 @@ use datafusion::{
 };
 use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec};
 use hypertide_runtime::metrics;
+use hypertide_sql::interrupt::check_interrupt;
 
 use super::{
-    KeptPlans, PlanCache, PlanKey, PlanVariants, RowTraits, is_small,
+    KeptPlans, PlanCache, PlanKey, PlanVariants, RowTraits, ShapeKind, is_small,
     linked_shape::{LinkedShape, ScanInput, ShapeLinker},
     plan_copy::replace_rows,
     query_shape::QueryShape,
     shape_calls::needs_functions,
+    shape_constants::{ShapeConstants, VaryingConstants, with_slots},
     shape_sources::ShapeSource,
     slot_conditions::{SlotConditions, find_stranded},
 };
@@ -46,7 +47,15 @@ pub(super) async fn plan_by_shape(plan: &LogicalPlan, ctx: &QueryContext) -> Res
     };
     let mut linker = ShapeLinker { cache, ctx, conditions: &mut conditions };
     let Some(linked) = linker.link(&mut shape, false).await? else { return Ok(None) };
-    let local = conditions.put_into_operators(find_operators(&linked, ctx).await?, ctx)?;
+    let mut local = find_operators(&linked, ctx).await;
+    if !linked.constants.is_empty() {
+        // An error may come from a slot. If not, the plan with the constants reports it.
+        match local.and_then(|own| linked.constants.put_into_operators(own)) {
+            Ok(Some(filled)) => local = Ok(filled),
+            Ok(None) | Err(_) => return Ok(None),
+        }
+    }
+    let local = conditions.put_into_operators(local?, ctx)?;
     ctx.distribute_plan(shape.gap_bounds.put_into(local)?).map(Some)
 }
 
@@ -85,42 +94,85 @@ fn describe_inputs(linked: &LinkedShape, traits: &mut Vec<InputTraits>, rows: &m
     }
 }
 
+/// The plans for one execution of a shape.
+pub(super) struct FoundPlans {
+    pub(super) plans: Arc<LocalPlans>,
+    pub(super) constants: ShapeConstants,
+    /// True if no optimizer has run.
+    pub(super) was_cached: bool,
+}
+
 impl PlanCache {
-    /// Returns the plans of a shape, and true if the cache had them. It is kept from its second use on, since one with the clock among
-    /// its constants never returns.
+    /// Returns the plans of a shape. It is kept from its second use on. Its first use may take the plans of other constants.
     pub(super) fn local_plans_of(
         &self,
         shape: &QueryShape,
         ctx: &QueryContext,
-    ) -> Result<(Arc<LocalPlans>, bool)> {
-        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+    ) -> Result<FoundPlans> {
         let sources = shape.sources.iter().map(ShapeSource::kind).collect();
-        let key = PlanKey { plan: shape.plan.clone(), sources, is_nested: shape.is_nested };
-        let tables = || shape.sources.iter().filter_map(ShapeSource::stored);
-        if let Some(KeptPlans::Local(plans)) = self.plans.get(&key)
-            && zip(&plans.tables, tables())
-                .all(|(old, new)| old.table().has_definition_of(new.table()))
-        {
-            return Ok((plans, true));
+        let kind = if shape.is_nested { ShapeKind::Nested } else { ShapeKind::Query };
+        let key = PlanKey { plan: shape.plan.clone(), sources, kind };
+        let constants = ShapeConstants::default();
+        if let Some(KeptPlans::Local(plans)) = self.kept_for(&key, shape) {
+            return Ok(FoundPlans { plans, constants, was_cached: true });
+        }
+        let was_seen = self.was_seen(&key);
+        let varying = (!was_seen && !shape.is_nested).then(|| self.constants.take_varying(&key));
+        let mut untried = None;
+        if let Some(varying) = varying.flatten() {
+            match self.kept_for(&varying.key, shape) {
+                Some(KeptPlans::Local(plans)) if let Some(constants) = varying.compute() => {
+                    return Ok(FoundPlans { plans, constants, was_cached: true });
+                }
+                Some(_) => {}
+                None => untried = Some(varying),
+            }
         }
         let optimized = ctx.optimize(&shape.plan)?;
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&key);
-        let is_kept =
-            self.sightings.get(&hash).is_some() && is_small(&shape.plan) && is_small(&optimized);
-        let plans = Arc::new(LocalPlans {
-            number: is_kept.then(|| NEXT_NUMBER.fetch_add(1, Ordering::Relaxed)),
-            stranded: find_stranded(&optimized, shape.is_nested)?,
-            needs_functions: !shape.calls.is_empty() && needs_functions(&optimized)?,
-            optimized,
-            tables: tables().cloned().collect(),
-            variants: PlanVariants::new(),
-        });
-        match is_kept {
-            true => self.plans.insert(key, KeptPlans::Local(Arc::clone(&plans))),
-            false => self.sightings.insert(hash, ()),
+        if let Some(varying) = untried {
+            self.try_slots(varying, &optimized, shape, ctx)?;
         }
-        Ok((plans, false))
+        let is_kept = was_seen && is_small(&shape.plan) && is_small(&optimized);
+        let plans = LocalPlans::new(optimized, shape, is_kept)?;
+        if is_kept {
+            self.plans.insert(key, KeptPlans::Local(Arc::clone(&plans)));
+        }
+        Ok(FoundPlans { plans, constants, was_cached: false })
     }
+
+    /// Returns the entry of a key, unless the shape's tables have other definitions by now.
+    fn kept_for(&self, key: &PlanKey, shape: &QueryShape) -> Option<KeptPlans> {
+        self.plans.get(key).filter(|kept| match kept {
+            KeptPlans::Local(plans) => zip(&plans.tables, stored_tables(shape))
+                .all(|(old, new)| old.table().has_definition_of(new.table())),
+            KeptPlans::Scan(_) | KeptPlans::NeedsConstants => true,
+        })
+    }
+
+    /// Optimizes a shape with slots, and keeps the plan if it is like the one that was `optimized` with their values.
+    fn try_slots(
+        &self,
+        varying: VaryingConstants,
+        optimized: &LogicalPlan,
+        shape: &QueryShape,
+        ctx: &QueryContext,
+    ) -> Result<()> {
+        let Some(constants) = varying.compute() else { return Ok(()) };
+        let kept = match ctx.optimize(&varying.key.plan).and_then(with_slots) {
+            Ok(own) if is_small(&own) && constants.are_alike(&own, optimized)? => {
+                KeptPlans::Local(LocalPlans::new(own, shape, true)?)
+            }
+            // Some functions take only literals.
+            Ok(_) | Err(_) => KeptPlans::NeedsConstants,
+        };
+        check_interrupt()?;
+        self.plans.insert(varying.key, kept);
+        Ok(())
+    }
+}
+
+fn stored_tables(shape: &QueryShape) -> impl Iterator<Item = &StoredTable> {
+    shape.sources.iter().filter_map(ShapeSource::stored)
 }
 
 /// The plans of one shape.
@@ -134,6 +186,20 @@ pub(super) struct LocalPlans {
     pub(super) needs_functions: bool,
     tables: Vec<StoredTable>,
     variants: PlanVariants<LocalVariant>,
+}
+
+impl LocalPlans {
+    fn new(optimized: LogicalPlan, shape: &QueryShape, is_kept: bool) -> Result<Arc<Self>> {
+        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+        Ok(Arc::new(Self {
+            number: is_kept.then(|| NEXT_NUMBER.fetch_add(1, Ordering::Relaxed)),
+            stranded: find_stranded(&optimized, shape.is_nested)?,
+            needs_functions: !shape.calls.is_empty() && needs_functions(&optimized)?,
+            optimized,
+            tables: stored_tables(shape).cloned().collect(),
+            variants: PlanVariants::new(),
+        }))
+    }
 }
 
 /// A physical plan for inputs with certain traits. It never runs.

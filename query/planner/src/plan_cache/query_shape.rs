@@ -1,6 +1,6 @@
 //! Splits a query into a plan that is the same for many executions, and what each of them brings: its
 //! [conditions](super::slot_conditions), [tables](super::shape_sources), [functions](super::shape_calls) and
-//! [bounds of gap filling](super::gap_bounds).
+//! [bounds of gap filling](super::gap_bounds). The cache takes out [further constants](super::shape_constants) once they vary.
 
 use std::{
     collections::{HashMap, HashSet},
