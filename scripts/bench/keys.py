@@ -174,6 +174,9 @@ LOADS = [
     KeyLoad("one of 1,000 rows that do not change, by its name", "\\set id random(1, 1000)\nSELECT * FROM sensors WHERE name = 'sensor-:id'"),
     KeyLoad("100 rows whose BEFORE trigger looks up such a row, 2 clients",
             "INSERT INTO samples SELECT 'sensor-' || 1 + (:k + d) % 1000, NULL, d FROM generate_series(1, 100) d", clients=2),
+    KeyLoad("a search of 5,000 rows for a new pattern", "SELECT * FROM customers WHERE id <= 5000 AND email ILIKE '%:k%' LIMIT 10"),
+    KeyLoad("INSERT of the records of a document",
+            """INSERT INTO lines (account, amount) SELECT * FROM jsonb_to_recordset('[{"a": :k, "b": 1}, {"a": 1, "b": 2}]') r (a int, b int)"""),
     KeyLoad("a block with 10 INSERTs", "BEGIN;\n" + "INSERT INTO lines (account, amount) VALUES (:k, 1);\n" * 10 + "COMMIT"),
     KeyLoad("a procedure whose loop runs 50 INSERTs and UPDATEs, 1 client", "\\set id random(1, 49950)\nCALL book(:id)", clients=1),
 ]
