@@ -56,8 +56,8 @@ use super::{
     gap_fill::GapFillPlanner,
     plan_cache::PlanCache,
     rules::{
-        JoinSpilling, PhysicalRule, all_rules, allow_spilling, last_local_rule, own_rules,
-        prepare_expressions, search_ranges, speed_up_windows, yield_in_joins,
+        JoinSpilling, PhysicalRule, SPLIT_FILTERS, all_rules, allow_spilling, last_local_rule,
+        own_rules, prepare_expressions, search_ranges, speed_up_windows, yield_in_joins,
     },
 };
 
@@ -255,7 +255,8 @@ impl QueryContext {
     }
 
     /// Returns the context for a plan whose functions have effects: a single stream of rows stays one, and no column is
-    /// computed below a filter or a limit. If it runs row by row, no rows are spread, and a join reads its left side first.
+    /// computed below a filter or a limit. If it runs row by row, no rows are spread, no condition beside a call is tested ahead,
+    /// and a join reads its left side first.
     pub(super) fn with_rows_in_order(&self, is_row_by_row: bool) -> Self {
         let mut setup = PlannerSetup::clone(&self.setup);
         if is_row_by_row {
@@ -266,7 +267,9 @@ impl QueryContext {
         options.enable_round_robin_repartition = false;
         options.enable_topk_aggregation = false;
         let moves_columns = ProjectionPushdown::new();
-        let rules = setup.all_rules.iter().filter(|rule| rule.name() != moves_columns.name());
+        let rules = setup.all_rules.iter().filter(|rule| {
+            rule.name() != moves_columns.name() && !(is_row_by_row && rule.name() == SPLIT_FILTERS)
+        });
         setup.all_rules = rules.cloned().collect();
         Self::new(
             &Arc::new(setup),

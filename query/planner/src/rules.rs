@@ -80,6 +80,9 @@ pub(crate) use stored_numerics::keep_stored_numerics;
 pub(crate) use windows::speed_up_windows;
 pub(crate) use yield_in_joins::yield_in_joins;
 
+/// Name of the rule that lets data nodes test a part of a filter.
+pub(crate) const SPLIT_FILTERS: &str = "split_filters";
+
 /// A rule of the physical optimizer.
 pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -105,6 +108,7 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         PlanRewrite("limit_buckets", push_down::top_buckets::limit_buckets),
         // Every later step enlarges a fragment.
         PlanRewrite("scan_remotely", remote_scan::scan_remotely),
+        PlanRewrite(SPLIT_FILTERS, push_down::filter_and_project::split_filters),
         PlanRewrite("push_down", push_down::push_down),
         // For the joins that stay on the access node.
         PlanRewrite("filter_by_join_keys", filter_by_join_keys),

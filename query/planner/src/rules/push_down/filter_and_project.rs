@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::{
-    common::tree_node::TreeNodeRecursion,
+    common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion},
     error::Result,
     physical_expr::{PhysicalExpr, ScalarFunctionExpr, conjunction, split_conjunction},
     physical_plan::{
@@ -24,13 +24,8 @@ use crate::{catalog_function, rules::with_inputs};
 
 /// Moves a filter or projection into the fragment below it.
 pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    if let Some(filter) = node.downcast_ref::<FilterExec>() {
-        if needs_access_node(filter.predicate()) {
-            return push_first_conditions(filter);
-        }
-        if let Some(fetch) = node.fetch() {
-            return push_limited(node, fetch);
-        }
+    if let (true, Some(fetch)) = (node.is::<FilterExec>(), node.fetch()) {
+        return push_limited(node, fetch);
     }
     let Some(input) = input_of(node) else { return Ok(None) };
     let Some(fragment) = fragment_below(input) else { return Ok(None) };
@@ -47,21 +42,34 @@ pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn Execu
     Ok(Some(Arc::new(fragment.with_inner(with_lookups(inner)?, Spread::Any))))
 }
 
-/// Moves the conditions of a filter that precede the first one which needs the access node. That one may guard the later ones.
-fn push_first_conditions(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let mut first: Vec<_> = split_conjunction(filter.predicate()).into_iter().cloned().collect();
-    let rest = first.split_off(first.iter().take_while(|own| !needs_access_node(own)).count());
-    if first.is_empty() {
-        return Ok(None);
-    }
+/// Gives the conditions that precede the first one which needs the access node a filter of their own, which can move. That one may
+/// guard the later ones.
+pub(in crate::rules) fn split_filters(
+    plan: &Arc<dyn ExecutionPlan>,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let split = Arc::clone(plan).transform_up(|node| {
+        Ok(match node.downcast_ref().map(split_filter).transpose()?.flatten() {
+            Some(filters) => Transformed::yes(filters),
+            None => Transformed::no(node),
+        })
+    });
+    Ok(split?.data)
+}
+
+fn split_filter(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let input = filter.input();
-    let first = Arc::new(FilterExec::try_new(conjunction(first), Arc::clone(input))?);
-    let Some(mut rows) = push(&(first as _))? else { return Ok(None) };
+    let Some(fragment) = fragment_below(input) else { return Ok(None) };
+    let mut first: Vec<_> = split_conjunction(filter.predicate()).into_iter().cloned().collect();
+    let Some(at @ 1..) = first.iter().position(needs_access_node) else { return Ok(None) };
+    let rest = conjunction(first.split_off(at));
+    let mut rows =
+        Arc::new(FilterExec::try_new(conjunction(first), Arc::new(fragment.clone()))?) as _;
     if input.is::<RepartitionExec>() {
         rows = with_input(input, rows)?;
     }
-    let rest = FilterExecBuilder::from(filter).with_input(rows).with_predicate(conjunction(rest));
-    Ok(Some(Arc::new(rest.build()?)))
+    Ok(Some(Arc::new(
+        FilterExecBuilder::from(filter).with_input(rows).with_predicate(rest).build()?,
+    )))
 }
 
 /// Moves a filter that ends after some rows of each partition, as a filter and a limit.
