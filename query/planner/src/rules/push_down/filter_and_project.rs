@@ -20,12 +20,12 @@ use datafusion::{
 use hypertide_distributed::{ChunkScanExec, Spread};
 
 use super::{expression_lookups::with_lookups, fragment_below, scan_filters, sort_and_limit};
-use crate::{catalog_function, rules::with_inputs};
+use crate::{catalog_function, context::BATCH_ROWS, rules::with_inputs};
 
 /// Moves a filter or projection into the fragment below it.
 pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    if let (true, Some(fetch)) = (node.is::<FilterExec>(), node.fetch()) {
-        return push_limited(node, fetch);
+    if let (Some(filter), Some(fetch)) = (node.downcast_ref(), node.fetch()) {
+        return push_limited(filter, fetch);
     }
     let Some(input) = input_of(node) else { return Ok(None) };
     let Some(fragment) = fragment_below(input) else { return Ok(None) };
@@ -43,7 +43,7 @@ pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn Execu
 }
 
 /// Gives the conditions that precede the first one which needs the access node a filter of their own, which can move. That one may
-/// guard the later ones.
+/// guard the later ones. A filter with a limit stays whole, since data nodes would test rows far beyond it.
 pub(in crate::rules) fn split_filters(
     plan: &Arc<dyn ExecutionPlan>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -58,7 +58,9 @@ pub(in crate::rules) fn split_filters(
 
 fn split_filter(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let input = filter.input();
-    let Some(fragment) = fragment_below(input) else { return Ok(None) };
+    let Some(fragment) = fragment_below(input).filter(|_| filter.fetch().is_none()) else {
+        return Ok(None);
+    };
     let mut first: Vec<_> = split_conjunction(filter.predicate()).into_iter().cloned().collect();
     let Some(at @ 1..) = first.iter().position(needs_access_node) else { return Ok(None) };
     let rest = conjunction(first.split_off(at));
@@ -72,12 +74,10 @@ fn split_filter(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     )))
 }
 
-/// Moves a filter that ends after some rows of each partition, as a filter and a limit.
-fn push_limited(
-    filter: &Arc<dyn ExecutionPlan>,
-    fetch: usize,
-) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let unlimited = filter.with_fetch(None).expect("a filter can lose its limit");
+/// Moves a filter that ends after some rows of each partition, as a filter and a limit. It gathers no more rows than these.
+fn push_limited(filter: &FilterExec, fetch: usize) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let unlimited = FilterExecBuilder::from(filter).with_fetch(None);
+    let unlimited = Arc::new(unlimited.with_batch_size(fetch.clamp(1, BATCH_ROWS)).build()?) as _;
     let Some(fragment) = push(&unlimited)? else { return Ok(None) };
     sort_and_limit::push(&(Arc::new(LocalLimitExec::new(fragment, fetch)) as _))
 }

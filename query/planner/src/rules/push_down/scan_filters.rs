@@ -67,7 +67,7 @@ pub(super) fn with_remaining(
         return Ok(Arc::new(scan.with_leaf(projected(spec, projection.as_deref()))));
     }
     let rest = FilterExecBuilder::new(conjunction(rest), Arc::new(scan.with_leaf(spec)));
-    Ok(Arc::new(rest.apply_projection(projection)?.build()?))
+    Ok(Arc::new(rest.with_batch_size(filter.batch_size()).apply_projection(projection)?.build()?))
 }
 
 /// Reduces the output of the scan to these columns.
