@@ -87,12 +87,20 @@ async fn other_constants_share_a_plan_unless_they_shape_it() {
     assert_eq!(find_planned(&[UNTESTED, UNSHARED].concat(), &values).await, UNSHARED);
 }
 
+/// DataFusion takes two such constants for equal.
+#[tokio::test]
+async fn equal_times_with_and_without_a_zone_keep_their_types() {
+    let query = "t, v FROM m WHERE to_timestamp(t) <> timestamptz '1970-01-01 00:00:0#+00' \
+                 AND to_timestamp(v)::timestamp <> timestamp '1970-01-01 00:00:0#'";
+    assert_eq!(find_planned(&[query], &["1", "2", "3", "4", "5"]).await, [""; 0]);
+}
+
 /// Compares the answers for each value with those without a cache. Returns the queries of which at most one found a plan there.
 async fn find_planned<'a>(queries: &[&'a str], values: &[&str]) -> Vec<&'a str> {
     let cluster = Cluster::start(1, 2);
     let (client, judge) = (cluster.connect("a1").await, cluster.connect("a1").await);
-    client.batch_execute(TABLES).await.unwrap();
-    judge.batch_execute("SET hypertide.enable_plan_cache = off").await.unwrap();
+    client.batch_execute(TABLES).await.expect("the tables are new");
+    judge.batch_execute("SET hypertide.enable_plan_cache = off").await.expect("the setting exists");
     let hits = || count_hits(&cluster);
     let mut planned = Vec::new();
     for &query in queries {

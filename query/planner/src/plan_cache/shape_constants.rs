@@ -80,7 +80,8 @@ impl ConstantHistory {
         let plan = replace_constants(&shape.plan, &mut |constant| {
             hashes.next()?.is_none().then_some(())?;
             // With one slot for equal constants, the optimizer still finds equal expressions.
-            constants.iter().position(|known| known == constant).or_else(|| {
+            let is_equal = |own: &Expr| own == constant && slot_type(own) == slot_type(constant);
+            constants.iter().position(is_equal).or_else(|| {
                 constants.push(constant.clone());
                 Some(constants.len() - 1)
             })
