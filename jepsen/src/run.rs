@@ -104,6 +104,7 @@ impl Run {
             environment: planted.collect(),
             loopback: self.config.loopback,
             links: nemesis::needs_links(&self.config.faults),
+            filters: nemesis::needs_filters(&self.config.faults),
             shim: nemesis::needs_shim(&self.config.faults),
             snapshot_entries: nemesis::needs_snapshots(&self.config.faults),
             secure: self.config.secure,

@@ -28,13 +28,19 @@ fn place(name: &str) -> PathBuf {
 
 /// Runs a workload with faults and a seed. The run must be valid; only then its directory is deleted.
 #[expect(clippy::print_stdout, reason = "the seed is printed before the run")]
-fn scenario(workload: &str, faults: &str, seed: u64, options: &[&str]) -> Value {
+fn scenario_by(
+    mut harness: Command,
+    workload: &str,
+    faults: &str,
+    seed: u64,
+    options: &[&str],
+) -> Value {
     let name = format!("{workload}-{faults}-{seed}-{}", std::process::id());
     let dir = place(&name);
     println!("workload {workload}, faults {faults}, seed {seed}, in {}", dir.display());
     let line = ["run", "--workload", workload, "--nemesis", faults, "--slack", SLACK];
     let numbers = ["--seconds", "20", "--clients", "4", "--access", "3", "--data", "3"];
-    let output = harness()
+    let output = harness
         .args(line)
         .args(numbers)
         .args(["--seed", &seed.to_string()])
@@ -55,6 +61,10 @@ fn scenario(workload: &str, faults: &str, seed: u64, options: &[&str]) -> Value 
     results
 }
 
+fn scenario(workload: &str, faults: &str, seed: u64, options: &[&str]) -> Value {
+    scenario_by(harness(), workload, faults, seed, options)
+}
+
 fn random_seed() -> u64 {
     u64::from(std::process::id()) ^ std::time::UNIX_EPOCH.elapsed().map_or(1, |age| age.as_secs())
 }
@@ -70,6 +80,17 @@ fn faults_of_processes_do_no_harm() {
         .sum();
     assert!(effective > 0, "{results}");
     assert!(results["operations"]["ok"].as_u64() > Some(100), "{results}");
+}
+
+#[test]
+fn the_link_proxy_cuts_the_network_if_packet_filters_are_missing() {
+    let tools = tempfile::tempdir().expect("a temporary directory");
+    std::os::unix::fs::symlink("/bin/false", tools.path().join("nft")).expect("it can be made");
+    let path = std::env::var("PATH").expect("tests have a path");
+    let mut harness = harness();
+    harness.env("PATH", format!("{}:{path}", tools.path().display()));
+    let results = scenario_by(harness, "retry", "isolate", FIXED_SEED, &["--each-fault"]);
+    assert!(results["faults"]["isolate"]["effective"].as_u64() > Some(0), "{results}");
 }
 
 /// The cluster is a secured one.

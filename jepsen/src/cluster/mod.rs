@@ -61,6 +61,8 @@ pub(crate) struct Wish {
     pub(crate) loopback: bool,
     /// True to use the link proxy between nodes. With loopback addresses it is always used.
     pub(crate) links: bool,
+    /// True if network namespaces are of use only with packet filters.
+    pub(crate) filters: bool,
     /// `Some` to load the shim for faults of files and clocks into the nodes; true if it must support power cuts.
     pub(crate) shim: Option<bool>,
     /// Number of log entries between two raft snapshots; `None` for the default.
@@ -109,7 +111,7 @@ impl Cluster {
         std::fs::create_dir_all(&place).with_context(|| format!("create {}", place.display()))?;
         let loopback = match wish.loopback {
             true => Some("requested".to_owned()),
-            false => Net::possible().await.err(),
+            false => Net::possible(wish.filters).await.err(),
         };
         let certificates = match wish.secure {
             true => Some(Certificates::create(dir.join("certificates"))?),

@@ -23,10 +23,13 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    /// Checks if this user can create network namespaces; returns the reason if not.
-    pub(crate) async fn possible() -> Result<(), String> {
+    /// Checks if this user can create network namespaces, and packet filters if the run needs them; returns the reason if not.
+    pub(crate) async fn possible(needs_filters: bool) -> Result<(), String> {
         if !super::is_root() {
             return Err("not root".into());
+        }
+        if needs_filters {
+            filter_possible().await.map_err(|error| format!("{error:#}"))?;
         }
         let probe = format!("{PREFIX}{}-probe", std::process::id());
         let made = run(&["ip", "netns", "add", &probe]).await;

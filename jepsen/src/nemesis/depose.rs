@@ -38,9 +38,7 @@ impl Nemesis {
         };
         let last = self.cluster.own_status(old).await?.applied;
         let links = self.pairs(Kind::Isolate, old, &[]);
-        if let Err(why) = self.disturb(event, Kind::Isolate, links).await? {
-            return Ok(Effect::Skipped(why));
-        }
+        self.disturb(event, Kind::Isolate, links).await?;
         let dropped = wait_for_snapshots(event, (one, other), last + MISSED_MIN).await;
         self.calm(event, Kind::Isolate).await?;
         let Some(snapshot) = dropped else {

@@ -285,7 +285,12 @@ async fn rest(event: &Event) {
 
 /// Returns true if one of the faults needs the link proxy.
 pub(crate) fn needs_links(kinds: &[Kind]) -> bool {
-    kinds.iter().any(|kind| matches!(kind, Kind::Delay | Kind::Duplicate | Kind::Reorder))
+    kinds.iter().any(|kind| kind.disturbs_calls())
+}
+
+/// Returns true if one of the faults needs packet filters between network namespaces.
+pub(crate) fn needs_filters(kinds: &[Kind]) -> bool {
+    kinds.iter().any(|kind| kind.class() == Class::Network && !kind.disturbs_calls())
 }
 
 /// Returns `Some` if one of the faults needs the shim; true if one of them is a power cut.

@@ -2,11 +2,13 @@
 //! duplicates or reorders calls. If packet filters are not available, the link proxy does all of it with calls instead
 //! of packets. Clients are not affected: they reach every node, even an isolated one.
 
+use anyhow::Context;
+
 use super::{Effect, Nemesis, plan::Event, plan::Kind, rest};
 use crate::cluster::{
     Node, Role,
     links::{LinkRule, Trouble},
-    net::{Rule, Verdict, filter_possible},
+    net::{Rule, Verdict},
 };
 
 impl Nemesis {
@@ -21,9 +23,7 @@ impl Nemesis {
         }
         let pairs = self.pairs(event.kind, first, nodes);
         let count = pairs.len();
-        if let Err(why) = self.disturb(event, event.kind, pairs).await? {
-            return Ok(Effect::Skipped(why));
-        }
+        self.disturb(event, event.kind, pairs).await?;
         rest(event).await;
         let met = self.calm(event, event.kind).await?;
         let unit = if self.passes_proxy(event.kind) { "calls" } else { "packets" };
@@ -33,26 +33,20 @@ impl Nemesis {
 
     /// Returns true if the link proxy injects this kind of fault, and not a packet filter.
     fn passes_proxy(&self, kind: Kind) -> bool {
-        let for_calls = matches!(kind, Kind::Delay | Kind::Duplicate | Kind::Reorder);
-        for_calls || self.cluster.loopback.is_some()
+        kind.disturbs_calls() || self.cluster.loopback.is_some()
     }
 
-    /// Starts to disturb links, like a fault of this kind. Returns the reason if that is not possible.
+    /// Starts to disturb links, like a fault of this kind.
     pub(super) async fn disturb(
         &self,
         event: &Event,
         kind: Kind,
         pairs: Vec<(&Node, &Node)>,
-    ) -> anyhow::Result<Result<(), String>> {
+    ) -> anyhow::Result<()> {
         if self.passes_proxy(kind) {
-            let Some(links) = &self.cluster.links else {
-                return Ok(Err("the run has no link proxy".into()));
-            };
+            let links = self.cluster.links.as_ref().context("the run has no link proxy")?;
             links.set(event.id, link_rules(kind, event.salt, pairs));
-            return Ok(Ok(()));
-        }
-        if let Err(error) = filter_possible().await {
-            return Ok(Err(format!("{error:#}")));
+            return Ok(());
         }
         let verdict = match kind {
             Kind::Loss => Verdict::Lose,
@@ -65,8 +59,7 @@ impl Nemesis {
             let source = (from.ip, self.cluster.known_ip(from));
             Some(Rule { namespace, source, verdict })
         });
-        self.cluster.rules.lock().await.set(event.id, rules.collect()).await?;
-        Ok(Ok(()))
+        self.cluster.rules.lock().await.set(event.id, rules.collect()).await
     }
 
     /// Ends what [`Nemesis::disturb`] started. Returns the number of affected calls or packets.

@@ -144,6 +144,11 @@ kinds! {
 }
 
 impl Kind {
+    /// Returns true if only the link proxy can inject this fault.
+    pub(crate) const fn disturbs_calls(self) -> bool {
+        matches!(self, Self::Delay | Self::Duplicate | Self::Reorder)
+    }
+
     /// Returns true if the shim injects this fault.
     pub(crate) const fn shimmed(self) -> bool {
         matches!(
