@@ -421,7 +421,9 @@ impl Blocks {
                 None => self.decode(place, (position, stored.data_type().clone()), stats).map(Some),
             }
         };
-        left.and(&deletes.kept_in_block((segment, *block), &csns, &left.bits(), column)?);
+        if let Some(kept) = deletes.kept_in_block((segment, *block), &csns, &left.bits(), column)? {
+            left.and(&kept);
+        }
         if place.is_looked_up && left.count() == 0 && deletes.is_dead_block((segment, *block)) {
             self.forget_cached(place);
         }

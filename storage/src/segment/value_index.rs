@@ -10,7 +10,7 @@
 
 mod indexed_values;
 
-use std::ops::RangeInclusive;
+use std::{cell::LazyCell, ops::RangeInclusive};
 
 use arrow::{
     array::{Array, BinaryArray},
@@ -117,10 +117,12 @@ impl ValueIndex {
         let has_nulls = with_nulls || tests.contains(&Test::IsNull);
         let null_rows: &[u32] = if has_nulls { &self.null_rows } else { &[] };
         let mut rows = (null_rows.len() <= most).then(|| null_rows.to_vec())?;
-        let dead = alive.map_or(0, |alive| alive.len() - alive.count_set_bits());
+        // Counting takes longer than a search of a few rows.
+        let dead = LazyCell::new(|| alive.map_or(0, |alive| alive.len() - alive.count_set_bits()));
         for range in self.ranges_of(tests)? {
             let entries = self.entries_in(range);
-            (rows.len() + entries.len() <= most + dead).then_some(())?;
+            let count = rows.len() + entries.len();
+            (count <= most || count <= most + *dead).then_some(())?;
             let found = entries.iter().map(|entry| row_of(*entry));
             rows.extend(found.filter(|row| may_live(*row, alive)).take(most + 1));
             (rows.len() <= most).then_some(())?;

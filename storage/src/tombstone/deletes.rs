@@ -76,22 +76,22 @@ impl Deletes {
         self.committed.first()?.dead_rows.alive(block, self.snapshot)
     }
 
-    /// Returns the rows of a block that are in `among` and not deleted. It compares none that earlier scans found deleted.
-    /// The other arguments are those of [`Deletes::kept`].
+    /// Returns a mask that lacks the deleted rows of a block that are in `among`; `None` if there are none. It compares none that
+    /// earlier scans found deleted. The other arguments are those of [`Deletes::kept`].
     pub(crate) fn kept_in_block(
         &self,
         block: (&Segment, usize),
         csns: &[u64],
         among: &BooleanBuffer,
         mut column: impl FnMut(&str) -> Result<Option<ArrayRef>, Error>,
-    ) -> Result<BooleanBuffer, Error> {
+    ) -> Result<Option<BooleanBuffer>, Error> {
         let known = &self.committed.first().expect("a segment's file has a log").dead_rows;
         let alive = self.alive_in_block(block);
         let among = alive.as_ref().map_or_else(|| among.clone(), |alive| among & alive);
-        let kept = self.kept_among(csns, &among, &mut column)?;
+        let Some(kept) = self.kept_among(csns, &among, &mut column)? else { return Ok(alive) };
         let deleted = among.count_set_bits() - kept.count_set_bits();
         if deleted == 0 {
-            return Ok(kept);
+            return Ok(alive);
         }
         if known.change(block, |own| own.count_wasted(self.snapshot, deleted, csns.len())) {
             let (since, alive) = self.examine(csns, alive, &mut column)?;
@@ -100,7 +100,7 @@ impl Deletes {
             let (since, deleted) = (self.last_commit(), &among ^ &kept);
             known.change(block, |finding| finding.note_deleted(since, &deleted));
         }
-        Ok(kept)
+        Ok(Some(kept))
     }
 
     /// Like [`Self::alive_rows`], for the batch in memory that has this finding.
@@ -134,7 +134,7 @@ impl Deletes {
         // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
         let committed = Self { own: None, ..self.clone() };
         let alive = alive.unwrap_or_else(|| BooleanBuffer::new_set(csns.len()));
-        let alive = committed.kept_among(csns, &alive, column)?;
+        let alive = committed.kept_among(csns, &alive, column)?.unwrap_or(alive);
         Ok((self.last_commit(), alive))
     }
 
@@ -144,17 +144,17 @@ impl Deletes {
         commits.max().unwrap_or(self.snapshot)
     }
 
+    /// Returns the rows in `among` that remain; `None` if all do.
     fn kept_among(
         &self,
         csns: &[u64],
         among: &BooleanBuffer,
         column: &mut Column<'_>,
-    ) -> Result<BooleanBuffer, Error> {
-        if among.count_set_bits() == 0 {
-            return Ok(among.clone());
+    ) -> Result<Option<BooleanBuffer>, Error> {
+        if !among.has_true() {
+            return Ok(None);
         }
-        let kept = self.kept(csns, Some(among), column)?;
-        Ok(kept.map_or_else(|| among.clone(), |kept| kept.values() & among))
+        Ok(self.kept(csns, Some(among), column)?.map(|kept| kept.values() & among))
     }
 
     /// Returns true if a delete may concern rows of which the oldest was committed at `first`.
@@ -188,7 +188,7 @@ impl Deletes {
                 }
             }
         }
-        Ok((gone.count_set_bits() > 0).then(|| BooleanArray::new(!&gone, None)))
+        Ok(gone.has_true().then(|| BooleanArray::new(!&gone, None)))
     }
 
     /// Returns the rows that are in a table of a log.

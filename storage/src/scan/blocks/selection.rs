@@ -17,11 +17,13 @@ pub(super) struct RowSelection {
     pub(super) rows: usize,
     /// One bit per row; `None` if all rows remain.
     mask: Option<BooleanBuffer>,
+    /// Number of remaining rows. Each step of a scan asks for it.
+    count: usize,
 }
 
 impl RowSelection {
     pub(super) const fn all(rows: usize) -> Self {
-        Self { rows, mask: None }
+        Self { rows, mask: None, count: rows }
     }
 
     pub(super) fn and(&mut self, mask: &BooleanBuffer) {
@@ -29,8 +31,9 @@ impl RowSelection {
             Some(before) => &before & mask,
             None => mask.clone(),
         };
+        self.count = joined.count_set_bits();
         // A mask that excludes nothing only costs time.
-        self.mask = (joined.count_set_bits() < self.rows).then_some(joined);
+        self.mask = (self.count < self.rows).then_some(joined);
     }
 
     /// Excludes the rows whose value fails a test. Looks only at the remaining ones, which pays if they are few.
@@ -50,15 +53,16 @@ impl RowSelection {
         self.mask.clone().unwrap_or_else(|| BooleanBuffer::new_set(self.rows))
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.mask.as_ref().map_or(self.rows, BooleanBuffer::count_set_bits)
+    pub(super) const fn count(&self) -> usize {
+        self.count
     }
 
     /// Prepares taking the remaining rows from each column.
     pub(super) fn filter(&self) -> RowFilter {
         let Some(mask) = &self.mask else { return RowFilter::Adjacent(0..self.rows) };
-        let mut slices = mask.set_slices();
-        if let (Some((start, end)), None) = (slices.next(), slices.next()) {
+        if let Some((start, end)) = mask.set_slices().next()
+            && end - start == self.count
+        {
             return RowFilter::Adjacent(start..end);
         }
         let mask = BooleanArray::new(mask.clone(), None);
