@@ -3,7 +3,6 @@
 mod buffered_appends;
 mod buffered_reads;
 mod busy_rows;
-mod following_writes;
 mod found_rows;
 mod random_blocks;
 mod trailing_parts;

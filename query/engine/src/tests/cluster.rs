@@ -128,7 +128,12 @@ impl Cluster {
         &self,
         (runtime, node): (Runtime, Arc<DataNode>),
     ) -> (Runtime, Arc<DataNode>) {
-        let journal = read_journal(&node);
+        let files = std::fs::read_dir(node.store().dir())
+            .expect("it has files")
+            .map(|file| file.expect("a file").path());
+        let files = files.filter(|path| path.file_stem().is_some_and(|name| name == "journal"));
+        let journal: Vec<_> =
+            files.map(|path| (std::fs::read(&path).expect("it is readable"), path)).collect();
         drop(runtime);
         node.store().close();
         for (bytes, path) in journal {
@@ -193,15 +198,6 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.servers.iter().for_each(JoinHandle::abort);
     }
-}
-
-/// Returns the contents and the path of each file of a node's journal.
-pub(crate) fn read_journal(node: &DataNode) -> Vec<(Vec<u8>, std::path::PathBuf)> {
-    let files = std::fs::read_dir(node.store().dir())
-        .expect("it has files")
-        .map(|file| file.expect("a file").path());
-    let files = files.filter(|path| path.file_stem().is_some_and(|name| name == "journal"));
-    files.map(|path| (std::fs::read(&path).expect("it is readable"), path)).collect()
 }
 
 fn shown(error: &Error) -> String {

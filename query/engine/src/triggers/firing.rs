@@ -222,11 +222,6 @@ impl TriggerFiring<'_> {
             || self.triggers.chosen().any(|one| one.uses_table() && one.clauses.is_for_row)
     }
 
-    /// Returns true if a trigger may run statements.
-    pub(crate) fn has_calls(&self) -> bool {
-        self.triggers.has_calls()
-    }
-
     /// Returns true if a trigger fires before each row of an event.
     pub(crate) fn fires_before(&self, event: TriggerEvent) -> bool {
         !self.triggers.before_row(event).is_empty()

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, time::Instant};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use hypertide_meta::catalog::ReferentialAction;
 use hypertide_planner::catalog_function::{lock_calls::calls_locks, state_use::StateUse};
 use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
 use hypertide_runtime::Error;
@@ -195,10 +194,6 @@ impl<'a> RunningStatement<'a> {
                 Box::pin(self.triggers.begin(session, writer, self.frame, &target.table, events))
                     .await?;
         }
-        if precedes_writes(&target, &change.action, firing.as_ref()) {
-            writer.statement.may_postpone = false;
-            writer.set_in_block(true);
-        }
         let changed = change_rows(&target, writer, change, self.literals, firing).await?;
         if changed.count > 0 {
             self.written.insert(target.table.id);
@@ -255,27 +250,6 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<(SchemaRef, KeptRows), Error> {
         let kept = KeptRows::collect(self.frame.engine.row_limit(), &mut rows).await?;
         Ok((rows.schema(), kept))
-    }
-}
-
-/// Returns true for a change of existing rows whose triggers or foreign keys may write further ones. It then writes as a block does,
-/// which takes no further round. An INSERT would.
-fn precedes_writes(
-    target: &TableChange<'_>,
-    action: &Action,
-    firing: Option<&TriggerFiring<'_>>,
-) -> bool {
-    let changes_children = || {
-        let links = target.frame.snapshot.image.catalog.foreign_keys_to(target.table.id);
-        links.iter().any(|link| {
-            !matches!(link.key.on_delete, ReferentialAction::NoAction | ReferentialAction::Restrict)
-        })
-    };
-    let has_calls = firing.is_some_and(TriggerFiring::has_calls);
-    match action {
-        Action::Delete(_) => has_calls || changes_children(),
-        Action::Update(_) => has_calls,
-        Action::Insert(_) | Action::Merge(_) => false,
     }
 }
 

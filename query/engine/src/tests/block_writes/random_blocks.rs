@@ -129,9 +129,6 @@ fn random_blocks_give_the_answers_of_single_statements() {
     must(&blocks, &mut in_block, "BEGIN");
     for step in 1..=1000 {
         let sql = random_statement(&mut below);
-        // Once compiled, changes with triggers or cascades take their rows as those of a block do.
-        let compiles = !sql.starts_with("DELETE") && !sql.starts_with("UPDATE device SET n");
-        must(&singles, &mut alone, &format!("SET hypertide.enable_plan_cache = {compiles}"));
         let expected = singles.run(&mut alone, &sql);
         assert!(!expected.contains("XX000"), "{sql}: {expected}");
         // A savepoint empties the buffer, so a statement that succeeds gets none.
