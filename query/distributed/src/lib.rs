@@ -25,6 +25,7 @@ pub mod lookup;
 mod own_rows;
 mod own_task;
 mod plan_children;
+mod plan_copy;
 mod plan_recorder;
 mod remote_fragment;
 mod request;
@@ -55,6 +56,7 @@ pub use failover::{
 };
 pub use own_rows::{OwnRows, PartsInTransit};
 pub use own_task::in_own_task;
+pub use plan_copy::copy_plan;
 pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{LocalRules, RemoteFragmentExec, Spread};
 pub use run_aggregate::{RunAggregateExec, takes_first_row};

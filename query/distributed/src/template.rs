@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::{
-    common::tree_node::{Transformed, TreeNode as _},
     error::{DataFusionError, Result},
     physical_plan::ExecutionPlan,
 };
 use hypertide_proto::predicate::{Predicate, Term, Test, Value};
 use serde::{Deserialize, Serialize};
 
-use super::{ChunkScanExec, ScanIndex, ScanSpec, fixes_value, scan::ScannedChunk};
+use super::{ChunkScanExec, ScanIndex, ScanSpec, copy_plan, fixes_value, scan::ScannedChunk};
 
 /// A fragment as it is sent to one data node.
 #[derive(Clone, Debug)]
@@ -71,11 +70,8 @@ pub fn instantiate(
     template: &Arc<dyn ExecutionPlan>,
     spec: &ScanSpec,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let copy = Arc::clone(template).transform_up(|node| {
-        Ok(Transformed::yes(match node.downcast_ref::<ChunkScanExec>() {
-            Some(scan) => Arc::new(scan.with_similar(spec.clone())),
-            None => node.reset_state()?,
-        }))
-    });
-    Ok(copy?.data)
+    copy_plan(template, |node| {
+        let scan = node.downcast_ref::<ChunkScanExec>();
+        Ok(scan.map(|scan| Arc::new(scan.with_similar(spec.clone())) as _))
+    })
 }

@@ -26,13 +26,13 @@ use std::{
 
 use datafusion::{
     catalog::Session as _,
-    common::tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    common::tree_node::{TreeNode, TreeNodeRecursion},
     error::Result,
     logical_expr::{Expr, LogicalPlan},
     physical_plan::ExecutionPlan,
 };
 use hypertide_distributed::{
-    ChunkScanExec, RemoteFragmentExec, ScanRows, fixes_value, route::buckets_apart,
+    ChunkScanExec, RemoteFragmentExec, ScanRows, copy_plan, fixes_value, route::buckets_apart,
 };
 use hypertide_proto::predicate::Term;
 use hypertide_runtime::{generation_cache::GenerationCache, metrics};
@@ -313,16 +313,12 @@ fn is_worth_caching(shape: &LogicalPlan) -> bool {
 
 /// Copies a plan, with other rows for its scan.
 fn with_rows(plan: &Arc<dyn ExecutionPlan>, rows: &ScanRows) -> Result<Arc<dyn ExecutionPlan>> {
-    let copy = Arc::clone(plan).transform_up(|node| {
-        Ok(Transformed::yes(if let Some(fragment) = node.downcast_ref::<RemoteFragmentExec>() {
-            Arc::new(fragment.with_rows(rows)?)
-        } else if let Some(scan) = node.downcast_ref::<ChunkScanExec>() {
-            Arc::new(scan.with_rows(rows))
-        } else {
-            node.reset_state()?
-        }))
-    });
-    Ok(copy?.data)
+    copy_plan(plan, |node| {
+        if let Some(fragment) = node.downcast_ref::<RemoteFragmentExec>() {
+            return Ok(Some(Arc::new(fragment.with_rows(rows)?)));
+        }
+        Ok(node.downcast_ref::<ChunkScanExec>().map(|scan| Arc::new(scan.with_rows(rows)) as _))
+    })
 }
 
 /// Returns true if the expressions of a plan take at most [`EXPRESSION_BYTES_MAX`].

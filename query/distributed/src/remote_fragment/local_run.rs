@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::{
-    common::{
-        internal_datafusion_err,
-        tree_node::{Transformed, TreeNode as _},
-    },
+    common::internal_datafusion_err,
     error::{DataFusionError, Result},
     execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchStreamAdapter},
@@ -18,7 +15,7 @@ use futures::{TryStreamExt as _, stream};
 use hypertide_proto::error::{Code, RpcError};
 
 use super::{RemoteFragmentExec, Spread};
-use crate::{ChunkScanExec, FrozenScan, ScanSpec, StatementContext, route::Fragment};
+use crate::{ChunkScanExec, FrozenScan, ScanSpec, StatementContext, copy_plan, route::Fragment};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -39,16 +36,13 @@ impl RemoteFragmentExec {
             ))));
         }
         let read = self.with_references(fragment);
-        let plan = Arc::clone(&self.inner).transform_up(|node| {
-            Ok(Transformed::yes(match node.downcast_ref::<ChunkScanExec>() {
-                Some(scan) => Arc::new(self.scan_plainly(scan, &read)),
-                None => node.reset_state()?,
-            }))
+        let plan = copy_plan(&self.inner, |node| {
+            let scan = node.downcast_ref::<ChunkScanExec>();
+            Ok(scan.map(|scan| Arc::new(self.scan_plainly(scan, &read)) as Plan))
         })?;
         let rules = context.session_config().get_extension::<LocalRules>();
-        let plan = rules.ok_or_else(|| internal_datafusion_err!("the session has no rules"))?.0(
-            &plan.data,
-        )?;
+        let plan =
+            rules.ok_or_else(|| internal_datafusion_err!("the session has no rules"))?.0(&plan)?;
         let (statement, context) =
             (StatementContext::of(context.session_config())?, Arc::clone(context));
         // The reader may run on the thread of a session.

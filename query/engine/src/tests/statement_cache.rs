@@ -6,6 +6,7 @@ mod literal_lists;
 mod literals;
 mod moved_conditions;
 mod row_programs;
+mod simultaneous_runs;
 mod table_parts;
 mod table_slots;
 

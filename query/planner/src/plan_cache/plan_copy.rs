@@ -10,21 +10,18 @@ use datafusion::{
         materialized_cte::{MaterializedCteBuffer, MaterializedCteExec, MaterializedCteScanExec},
     },
 };
-use hypertide_distributed::{ChunkScanExec, ScanRows};
+use hypertide_distributed::{ChunkScanExec, ScanRows, copy_plan};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// Copies a plan whose scans have the rows `old`, with the rows at the same positions of `new`.
 pub(super) fn replace_rows(plan: &Plan, old: &[ScanRows], new: &[ScanRows]) -> Result<Plan> {
-    let copy = with_own_buffers(plan)?.transform_up(|node| {
-        let Some(scan) = node.downcast_ref::<ChunkScanExec>() else {
-            return node.reset_state().map(Transformed::yes);
-        };
+    copy_plan(&with_own_buffers(plan)?, |node| {
+        let Some(scan) = node.downcast_ref::<ChunkScanExec>() else { return Ok(None) };
         let found = zip(old, new).find(|(old, _)| ptr::eq(scan.plan(), &*old.plan));
         let (_, rows) = found.expect("DataFusion's rules leave scans as they are");
-        Ok(Transformed::yes(Arc::new(scan.with_rows(rows)) as Plan))
-    });
-    copy.data()
+        Ok(Some(Arc::new(scan.with_rows(rows))))
+    })
 }
 
 /// Gives each relation that is computed once a new buffer. `reset_state` would only empty the one that all copies share.

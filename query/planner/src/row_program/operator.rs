@@ -11,7 +11,7 @@ use arrow::{
 };
 use datafusion::{
     catalog::Session as _,
-    common::tree_node::{Transformed, TreeNode as _},
+    common::tree_node::TreeNode as _,
     error::DataFusionError,
     execution::{SendableRecordBatchStream, TaskContext},
     logical_expr::LogicalPlan,
@@ -21,6 +21,7 @@ use datafusion::{
     },
 };
 use futures::{TryStreamExt as _, future::try_join_all};
+use hypertide_distributed::copy_plan;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
@@ -107,10 +108,8 @@ impl OperatorPlan {
 
     /// Copies the physical plan, with these rows for its scans.
     fn copy_for(&self, plan: &Plan, inputs: &[ProgramRows]) -> Result<Plan, Error> {
-        let copy = Arc::clone(plan).transform_up(|node| {
-            let Some(scan) = node.downcast_ref::<StreamingTableExec>() else {
-                return node.reset_state().map(Transformed::yes);
-            };
+        let copy = copy_plan(plan, |node| {
+            let Some(scan) = node.downcast_ref::<StreamingTableExec>() else { return Ok(None) };
             let is_scanned = |own| scan.partitions().iter().any(|source| Arc::ptr_eq(source, own));
             let found = self.sources.iter().zip(inputs).find(|(own, _)| is_scanned(own));
             let (_, rows) = found.expect("the plan scans only its inputs");
@@ -119,9 +118,9 @@ impl OperatorPlan {
             let columns = scan.projection().as_deref();
             let scan =
                 StreamingTableExec::try_new(schema, vec![rows], columns, [], false, scan.limit())?;
-            Ok(Transformed::yes(Arc::new(scan) as Plan))
+            Ok(Some(Arc::new(scan)))
         });
-        Ok(copy?.data)
+        Ok(copy?)
     }
 }
 
