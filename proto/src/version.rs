@@ -49,8 +49,10 @@ impl ClusterVersion {
     pub const DOMAIN_ATTRIBUTES: Self = Self(12);
     /// The leader of the access nodes sends an entry of its log while it syncs it.
     pub const OVERLAPPING_SYNCS: Self = Self(13);
+    /// Write ids keep the row counts of their statements.
+    pub const REPORTED_COUNTS: Self = Self(14);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::OVERLAPPING_SYNCS;
+    pub const CURRENT: Self = Self::REPORTED_COUNTS;
 
     /// Returns the version after this one.
     #[must_use]

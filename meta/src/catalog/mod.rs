@@ -120,6 +120,7 @@ pub use row_kinds::{Catalog, RowKey};
 pub use transactions::{
     key_removals::{CheckedKeys, KeyClasses, KeyRemovals},
     notifications::{Notification, SentNotifications},
+    reported_counts::ReportedCounts,
     staged::{IdCounts, LastIds, StagedChange, StagedCommit},
     txn::{Decided, Tail, Write},
 };

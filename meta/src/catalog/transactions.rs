@@ -3,6 +3,7 @@
 pub(super) mod commit;
 pub(super) mod key_removals;
 pub(super) mod notifications;
+pub(super) mod reported_counts;
 pub(super) mod retention;
 pub(super) mod staged;
 pub(super) mod txn;

@@ -27,7 +27,9 @@ pub use delete_lists::ListedParts;
 use hypertide_distributed::OwnRows;
 use hypertide_meta::{
     Image, OpenTxn,
-    catalog::{Chunk, Fold, LockClaim, MemberWrite, Reject, SentNotifications, Table},
+    catalog::{
+        Chunk, Fold, LockClaim, MemberWrite, Reject, ReportedCounts, SentNotifications, Table,
+    },
 };
 use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
@@ -100,7 +102,7 @@ pub type WriteTag = (WriteId, u128);
 pub enum Committed {
     /// Committed by the log entry with this index.
     Now(u64),
-    /// The write id was committed earlier, with this number of rows.
+    /// The write id was committed earlier. A single statement has reported this row count.
     Before(u64),
     /// The transaction had no rows.
     Empty,
@@ -194,6 +196,8 @@ pub struct Writer {
     pub locks: Option<Box<LockClaim>>,
     /// The notifications that the commit sends.
     pub notifications: Option<Arc<SentNotifications>>,
+    /// The row counts that the commit stores with its write id.
+    pub counts: ReportedCounts,
     /// The catalog with which the rows were built, if [`Writer::commit_in_group`] has to confirm it by a read barrier.
     pub unconfirmed: Option<Arc<Image>>,
     /// The keys that foreign keys have to check at the commit.
@@ -243,6 +247,7 @@ impl Writer {
             fold: None,
             member_writes: Vec::new(),
             notifications: None,
+            counts: ReportedCounts::default(),
             locks: None,
             unconfirmed: None,
             references: NotedKeys::default(),

@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{CheckedKeys, Fold, LockClaim, SentNotifications};
+use crate::catalog::{CheckedKeys, Fold, LockClaim, ReportedCounts, SentNotifications};
 
 /// The record that commits a transaction: the chunks that it changes, and the replicas that acknowledged its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,12 +40,15 @@ pub struct CommitRecord {
     /// The notifications that the commit sends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notifications: Option<Arc<SentNotifications>>,
+    /// The row counts that the client received under `write`.
+    #[serde(default, skip_serializing_if = "ReportedCounts::is_empty")]
+    pub counts: ReportedCounts,
 }
 
 impl CommitRecord {
     /// Creates a record that says nothing about continuous aggregates.
     #[must_use]
-    pub const fn new(txn: TxnId, write: Option<(WriteId, u128)>, parts: Vec<CommitPart>) -> Self {
+    pub fn new(txn: TxnId, write: Option<(WriteId, u128)>, parts: Vec<CommitPart>) -> Self {
         Self {
             txn,
             write,
@@ -56,12 +59,13 @@ impl CommitRecord {
             locks: None,
             checked_keys: BTreeMap::new(),
             notifications: None,
+            counts: ReportedCounts::default(),
         }
     }
 }
 
 /// The write id of one member of a group commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberWrite {
     /// Idempotency key of the member.
@@ -70,6 +74,9 @@ pub struct MemberWrite {
     pub hash: u128,
     /// Number of its rows.
     pub rows: u64,
+    /// The row counts that its client received.
+    #[serde(default, skip_serializing_if = "ReportedCounts::is_empty")]
+    pub counts: ReportedCounts,
 }
 
 /// The part of a transaction that concerns one chunk.

@@ -35,7 +35,7 @@ pub enum Outcome {
     Duplicate {
         /// CSN of the first commit.
         csn: Csn,
-        /// Rows of the first commit.
+        /// Row count of the first commit, if that had a single statement.
         rows: u64,
     },
     /// The transaction is aborted, by this command or before.

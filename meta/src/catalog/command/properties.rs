@@ -357,9 +357,18 @@ impl CommitRecord {
     fn extra_bytes(&self) -> usize {
         self.locks.as_ref().map_or(0, |claim| encode(claim).len())
             + self.notifications.as_ref().map_or(0, |sent| sent.bytes())
+            + self.count_bytes()
+    }
+
+    fn count_bytes(&self) -> usize {
+        let of_members = self.member_writes.iter().map(|write| write.counts.bytes());
+        self.counts.bytes() + of_members.sum::<usize>()
     }
 
     fn since(&self) -> ClusterVersion {
+        if self.count_bytes() > 0 {
+            return ClusterVersion::REPORTED_COUNTS;
+        }
         if self.notifications.is_some() {
             return ClusterVersion::APPLICATIONS;
         }

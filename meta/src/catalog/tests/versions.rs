@@ -1,7 +1,7 @@
 //! The cluster version in the catalog, and rows of newer programs.
 
 use hypertide_proto::{
-    ids::{JobId, TableId},
+    ids::{JobId, TableId, TxnId, WriteId},
     schema::TableSchema,
     version::ClusterVersion,
 };
@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 
 use super::Kept;
 use crate::{
-    catalog::{Catalog, Command, Job, JobHistory, Policy, RowKey, Schedule, Span, TableChange},
+    catalog::{
+        Catalog, Command, CommitRecord, Job, JobHistory, MemberWrite, Policy, RowKey, Schedule,
+        Span, TableChange, Write,
+    },
     encoding::{decode, encode, is_from_newer_program},
 };
 
@@ -117,6 +120,26 @@ fn columns_of_newer_types_need_their_version() {
         for command in [create, Command::AlterTable { table: TableId(1), changes }] {
             assert_eq!(command.properties().since, ClusterVersion(since), "{name}");
         }
+    }
+}
+
+#[test]
+fn only_a_write_id_with_row_counts_needs_their_version() {
+    let older = json!({ "csn": 5, "rows": 3, "hash": 7, "at_ms": 9 });
+    let mut write: Write = serde_json::from_value(older.clone()).expect("it is still read");
+    assert_eq!((write.first_count(), json!(write)), (3, older));
+    write.counts.push(1);
+    assert_eq!(write.first_count(), 1);
+
+    let (id, counts) = (WriteId([1; 16]), write.counts);
+    let plain = CommitRecord::new(TxnId::default(), Some((id, 7)), Vec::new());
+    let member_writes = vec![MemberWrite { id, hash: 7, rows: 3, counts: counts.clone() }];
+    let since = |record| Command::Commit(record).properties().since;
+    assert_eq!(since(plain.clone()), ClusterVersion::UNVERSIONED);
+    for record in
+        [CommitRecord { counts, ..plain.clone() }, CommitRecord { member_writes, ..plain }]
+    {
+        assert_eq!(since(record), ClusterVersion::REPORTED_COUNTS);
     }
 }
 

@@ -45,7 +45,7 @@ impl Catalog {
         // This check precedes the check for an abort: a duplicate aborts its transaction, and must get the same answer
         // again if it is proposed again.
         if let Some(first) = self.seen_write(record)? {
-            let outcome = Outcome::Duplicate { csn: first.csn, rows: first.rows };
+            let outcome = Outcome::Duplicate { csn: first.csn, rows: first.first_count() };
             if open {
                 self.decide(txn, Fate::Aborted, step);
             }
@@ -80,11 +80,9 @@ impl Catalog {
         self.decide(txn, fate.clone(), step);
         if let Some((id, hash)) = record.write {
             let rows = record.parts.iter().fold(0u64, |sum, part| sum.saturating_add(part.rows));
-            self.put_write(id, Write { csn: step.csn, rows, hash, at_ms: step.at_ms }, step);
+            self.put_write(MemberWrite { id, hash, rows, counts: record.counts.clone() }, step);
         }
-        for &MemberWrite { id, hash, rows } in &record.member_writes {
-            self.put_write(id, Write { csn: step.csn, rows, hash, at_ms: step.at_ms }, step);
-        }
+        record.member_writes.iter().for_each(|write| self.put_write(write.clone(), step));
         Ok(answer(txn, &fate))
     }
 
@@ -116,9 +114,11 @@ impl Catalog {
 
     /// Returns the commit that used the write id before, or an error if that one had different rows.
     fn seen_write(&self, record: &CommitRecord) -> Result<Option<&Write>, Reject> {
-        let Some(write) = record.write else { return Ok(None) };
-        let earlier = self.write(write.0);
-        earlier.map(|earlier| earlier.repeated_by(write).map(|_| earlier)).transpose()
+        let Some((id, hash)) = record.write else { return Ok(None) };
+        match self.write(id) {
+            Some(earlier) if earlier.hash != hash => Err(Reject::WriteIdReused(id)),
+            earlier => Ok(earlier),
+        }
     }
 
     /// Returns true if the write id of a member is known, or occurs twice in the record.
@@ -179,9 +179,9 @@ impl Catalog {
         step.changes.touch(RowKey::Decided(txn));
     }
 
-    fn put_write(&mut self, id: WriteId, write: Write, step: &mut Step) {
-        self.index.writes.insert((write.at_ms, id));
-        self.writes.insert(id, write);
+    fn put_write(&mut self, MemberWrite { id, hash, rows, counts }: MemberWrite, step: &mut Step) {
+        self.index.writes.insert((step.at_ms, id));
+        self.writes.insert(id, Write { csn: step.csn, rows, hash, at_ms: step.at_ms, counts });
         step.changes.touch(RowKey::Write(id));
     }
 }

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, fmt};
 
 use hypertide_proto::{
     decision::{Decision, Fate},
-    ids::{Csn, Rid, TxnId, WriteId},
+    ids::{Csn, Rid, TxnId},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Reject};
+use crate::catalog::{Catalog, ReportedCounts};
 
 /// The decision about a transaction, kept until every replica has applied it durably.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,12 +32,16 @@ pub struct Write {
     pub hash: u128,
     /// Time of the commit: milliseconds of log time.
     pub at_ms: u64,
+    /// The row counts that the client received; none below cluster version 14.
+    #[serde(default, skip_serializing_if = "ReportedCounts::is_empty")]
+    pub counts: ReportedCounts,
 }
 
 impl Write {
-    /// Returns the number of rows, if a write with the same id and this hash repeats this one; else refuses it.
-    pub fn repeated_by(&self, (id, hash): (WriteId, u128)) -> Result<u64, Reject> {
-        if self.hash == hash { Ok(self.rows) } else { Err(Reject::WriteIdReused(id)) }
+    /// Returns the row count for the retry of a single statement.
+    #[must_use]
+    pub fn first_count(&self) -> u64 {
+        self.counts.get(0).unwrap_or(self.rows)
     }
 }
 

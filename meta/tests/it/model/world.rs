@@ -499,6 +499,7 @@ impl World {
         let forgotten = setting.has(Bug::WriteForgotten) && number == 1;
         let record = CommitRecord {
             notifications: None,
+            counts: Default::default(),
             txn: TxnId { boot, ..txn_id(number) },
             write: (setting.one_write && !forgotten).then_some((WriteId([1; 16]), 5)),
             erases: None,

@@ -26,7 +26,12 @@ struct GroupModel {
 }
 
 fn member_write(write: u8) -> MemberWrite {
-    MemberWrite { id: WriteId([write; 16]), hash: write.into(), rows: write.into() }
+    MemberWrite {
+        id: WriteId([write; 16]),
+        hash: write.into(),
+        rows: write.into(),
+        counts: Default::default(),
+    }
 }
 
 fn commit_record(txn: TxnId, chunk: &Chunk, writes: &[u8]) -> CommitRecord {

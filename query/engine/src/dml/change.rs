@@ -321,7 +321,7 @@ async fn run_planned(
     if let Some(writes) = &mut identified
         && writes.detect_repetition(&frame.snapshot.image.catalog)
     {
-        // The catalog has also counted the rows of triggers. Within a block, the statement reports its own.
+        // A commit without row counts has also counted the rows of triggers. Within a block, the statement reports its own.
         let table = changed_table(ast, &frame.snapshot.image, &frame.path);
         if table.is_some_and(|table| !table.triggers.is_empty()) {
             let _ended_by_statement = session.begin_calling_statement();

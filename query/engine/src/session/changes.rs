@@ -96,8 +96,9 @@ impl Session {
         &mut self,
         mut writer: LentWriter,
         rows: u64,
-        identified: Option<IdentifiedWrites>,
+        mut identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
+        let rows = identified.as_mut().map_or(rows, |own| own.report(rows));
         if writer.statement.keys.awaits_check()
             && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
         {
@@ -131,9 +132,8 @@ impl Session {
                 self.block.keep_writer(writer.into_inner());
             }
         }
-        if let Some(mut writes) = identified {
-            writes.reported_rows += rows;
-            self.block.identified = Some(writes);
+        if let Some(writes) = identified {
+            self.block.keep_identified(writes, rows);
         }
         Ok(rows)
     }

@@ -6,12 +6,13 @@
 //!
 //! Once a statement finds the id in the catalog, the transaction is a repetition. Its statements then only add to the hash,
 //! since they would meet the keys and rows of the first attempt, and its end compares the hashes and commits nothing. If the
-//! first attempt commits later than that, the catalog recognises the repetition.
+//! first attempt commits later than that, the catalog recognises the repetition. The statements of a repetition report the row
+//! counts that the commit has stored.
 //!
 //! A transaction that truncates or drops tables, but writes no rows, leaves the id to the next write. It commits under an id
 //! that is derived from that one and from all such statements since the SET.
 
-use hypertide_meta::catalog::{Catalog, Reject, Write};
+use hypertide_meta::catalog::{Catalog, Reject, ReportedCounts, Write};
 use hypertide_proto::{ids::WriteId, version::ClusterVersion};
 use hypertide_runtime::Error;
 use hypertide_write::writer::{Committed, WriteTag, Writer};
@@ -31,7 +32,9 @@ pub struct IdentifiedWrites {
     /// Hash of their targets; `None` before the first.
     targets: Option<u128>,
     /// Sum of the row counts that the client received.
-    pub(super) reported_rows: u64,
+    reported_rows: u64,
+    /// The counts one by one.
+    pub(super) counts: ReportedCounts,
     /// True if a statement returns rows, which only the attempt that commits may do.
     pub(crate) returns_rows: bool,
     /// The commit that this transaction repeats.
@@ -44,8 +47,16 @@ impl IdentifiedWrites {
         Self::new(WriteId(hash.to_be_bytes())).with_statement(hash)
     }
 
-    const fn new(id: WriteId) -> Self {
-        Self { id, hash: None, targets: None, reported_rows: 0, returns_rows: false, earlier: None }
+    fn new(id: WriteId) -> Self {
+        Self {
+            id,
+            hash: None,
+            targets: None,
+            reported_rows: 0,
+            counts: ReportedCounts::default(),
+            returns_rows: false,
+            earlier: None,
+        }
     }
 
     /// Adds a statement with this hash of its text and data.
@@ -84,8 +95,22 @@ impl IdentifiedWrites {
         self.earlier.is_some()
     }
 
-    /// Returns the row count for a repeated statement that cannot count its rows. The catalog knows only the sum for the
-    /// transaction, so the last statement reports the rest of it, and the others none.
+    /// Returns a hash of the last statement and those before it.
+    pub(super) fn short_hash(&self) -> u64 {
+        self.hash.expect("a statement adds its hash before it ends") as u64
+    }
+
+    /// Notes the row count of the last statement. Returns the one to report, which is that of the first attempt if it is known.
+    pub(super) fn report(&mut self, rows: u64) -> u64 {
+        let find = |earlier: &Write| earlier.counts.find(self.short_hash(), self.counts.len());
+        let rows = self.earlier.as_ref().and_then(find).unwrap_or(rows);
+        self.reported_rows += rows;
+        self.counts.push(rows);
+        rows
+    }
+
+    /// Guesses the row count of a repeated statement, in case the commit has not stored it. The catalog then knows only the rows of the
+    /// whole transaction, so the last statement reports the rest of them, and the others none.
     pub(crate) fn unreported_rows(&self) -> u64 {
         let complete = self.earlier.as_ref().filter(|earlier| self.repeats(earlier));
         complete.map_or(0, |earlier| earlier.rows.saturating_sub(self.reported_rows))
@@ -116,7 +141,7 @@ impl IdentifiedWrites {
     /// Returns the outcome of a repetition; `None` unless one was detected.
     fn earlier_outcome(&self) -> Option<Result<Committed, Error>> {
         self.earlier.as_ref().map(|earlier| match self.repeats(earlier) {
-            true => Ok(Committed::Before(earlier.rows)),
+            true => Ok(Committed::Before(earlier.first_count())),
             false => Err(Reject::WriteIdReused(self.id).into()),
         })
     }
@@ -172,15 +197,17 @@ impl Session {
         if let Some(writes) = identified.as_mut().filter(|writes| writes.targets.is_none()) {
             writes.add_search_path(self);
         }
-        let tag = identified
-            .as_ref()
-            .map(|writes| writes.tag(self.engine.catalog.image().catalog.cluster_version()));
+        let version = || self.engine.catalog.image().catalog.cluster_version();
+        let tag = identified.as_ref().map(|writes| writes.tag(version()));
+        let counts = identified.as_ref().filter(|_| version() >= ClusterVersion::REPORTED_COUNTS);
+        let counts = counts.map(|writes| writes.counts.clone()).unwrap_or_default();
         let in_group = writer.as_ref().and_then(|writer| writer.statement.committed_at);
         let earlier = identified.as_ref().and_then(IdentifiedWrites::earlier_outcome);
         let earlier = earlier.or(in_group.map(|index| Ok(Committed::Now(index))));
         let committed = match (earlier, writer) {
             (Some(outcome), _) => outcome?,
             (None, Some(mut writer)) => {
+                writer.counts = counts;
                 let mut committed = self.commit_checked(&mut writer, tag).await;
                 if let Some(writes) = &mut identified
                     && committed.as_ref().is_err_and(|error| error.state.0 == "22023")

@@ -3,6 +3,7 @@
 mod keyed_members;
 
 use futures::future::join_all;
+use hypertide_proto::ids::WriteId;
 use hypertide_write::{
     commit_guard::CommitGuard,
     group_queues::{GroupTurn, GroupedCommit as _},
@@ -233,6 +234,9 @@ fn each_member_keeps_its_write_id() {
         let answers = commit(&[&named(1, "(1)"), &named(2, "(2), (3)")]);
         assert_eq!(answers, ["INSERT 0 1", "INSERT 0 2"]);
     }
+    let image = cluster.engine.catalog.image();
+    let second = image.catalog.write(WriteId(2_u128.to_be_bytes())).unwrap();
+    assert_eq!(second.counts.get(0), Some(2));
     assert_eq!(commit(&[&named(1, "(9)")]), ["22023"]);
     let twice = named(3, "(4)");
     assert_eq!(commit(&[&twice, &twice, "INSERT INTO h VALUES (5)"]), ["INSERT 0 1"; 3]);

@@ -148,7 +148,12 @@ impl Writer {
             buffered_rows,
             postponed: None,
             shares: self.shares.clone(),
-            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: buffered_rows }),
+            write: write.map(|(id, hash)| MemberWrite {
+                id,
+                hash,
+                rows: buffered_rows,
+                counts: self.counts.clone(),
+            }),
             unconfirmed: self.unconfirmed.clone(),
             checked_keys: self.references.checked.clone(),
             guard: CommitGuard::current(),
@@ -199,7 +204,7 @@ impl Writer {
                 writer.shares.entry(*chunk).or_insert_with(|| share.clone());
             }
             writer.buffer.extend(&member.buffer);
-            writer.member_writes.extend(member.write);
+            writer.member_writes.extend(member.write.clone());
             for (parent, keys) in &member.checked_keys {
                 writer.references.rely_on(*parent, *keys);
             }

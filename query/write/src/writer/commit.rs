@@ -309,6 +309,7 @@ impl Writer {
             member_writes: self.member_writes.clone(),
             locks: self.locks.clone(),
             notifications: self.notifications.clone(),
+            counts: self.counts.clone(),
             checked_keys: self.references.checked.clone(),
             ..CommitRecord::new(self.txn.id(), write, self.shares.values().map(part).collect())
         }

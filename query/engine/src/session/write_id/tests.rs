@@ -126,3 +126,90 @@ fn the_retry_of_a_truncate_keeps_later_rows() {
         assert_eq!(stored(&cluster), [1], "{attempt:?}");
     }
 }
+
+/// Writes whose row counts differ from the rows that they store, or that they list.
+const COUNTED: [(&str, &str); 7] = [
+    ("INSERT INTO t VALUES (1), (2), (-3)", "INSERT 0 2"),
+    ("COPY t FROM STDIN <<< 3\\n-4\\n", "COPY 1"),
+    ("INSERT INTO t VALUES (3), (4) ON CONFLICT DO NOTHING", "INSERT 0 1"),
+    ("UPDATE t SET i = i + 10 WHERE i = 1", "UPDATE 1"),
+    ("UPDATE t SET i = -i WHERE i = 2", "UPDATE 0"),
+    ("DELETE FROM t WHERE i < 5", "DELETE 3"),
+    ("DELETE FROM log", "DELETE 10"),
+];
+
+/// Starts a cluster whose table `t` refuses negative numbers, and logs each new row twice.
+fn start_with_triggers() -> (Cluster, Session) {
+    let (cluster, mut session) = start("i int PRIMARY KEY");
+    for sql in [
+        "CREATE TABLE log (i int)",
+        "CREATE FUNCTION spare() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF NEW.i < 0 THEN RETURN NULL; END IF; RETURN NEW; END $$",
+        "CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log VALUES (NEW.i), (NEW.i); RETURN NULL; END $$",
+        "CREATE TRIGGER spare BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION spare()",
+        "CREATE TRIGGER note AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()",
+    ] {
+        assert!(cluster.run(&mut session, sql).starts_with("CREATE"), "{sql}");
+    }
+    (cluster, session)
+}
+
+#[test]
+fn the_retry_of_a_statement_reports_its_first_count() {
+    let (cluster, mut session) = start_with_triggers();
+    for (number, (sql, tag)) in COUNTED.into_iter().enumerate() {
+        for _ in 0..2 {
+            cluster.run(&mut session, &FIRST_ID.replace("a01", &format!("b0{number}")));
+            assert_eq!(cluster.run(&mut session, sql).trim_end(), tag, "{sql}");
+        }
+    }
+    assert_eq!(stored(&cluster), [11]);
+}
+
+#[test]
+fn the_retry_of_a_block_reports_the_first_count_of_each_statement() {
+    let (cluster, mut session) = start_with_triggers();
+    let undone = [
+        ("BEGIN", "BEGIN"),
+        (FIRST_ID, "SET"),
+        ("SAVEPOINT s", "SAVEPOINT"),
+        ("INSERT INTO t SELECT generate_series(1, 7)", "INSERT 0 7"),
+        ("ROLLBACK TO s", "ROLLBACK"),
+        (FIRST_ID, "SET"),
+    ];
+    for _ in 0..2 {
+        for (sql, tag) in undone.into_iter().chain(COUNTED).chain([("COMMIT", "COMMIT")]) {
+            assert_eq!(cluster.run(&mut session, sql).trim_end(), tag, "{sql}");
+        }
+    }
+    assert_eq!(stored(&cluster), [11]);
+}
+
+#[test]
+fn undone_and_failed_writes_shift_no_count_of_a_retry() {
+    let (cluster, mut session) = start("i int PRIMARY KEY");
+    cluster.run(&mut session, "INSERT INTO t SELECT generate_series(1, 9)");
+    // Sends a block in which `n` updates so many rows and `-n` undoes that. `!` is an INSERT that fails at first, and is undone.
+    let mut send = |writes: &str| {
+        batch(&cluster, &mut session, &["BEGIN", FIRST_ID]);
+        let mut counts = String::new();
+        for write in writes.split(' ') {
+            let update = format!("UPDATE t SET i = i WHERE i <= {}", write.trim_start_matches('-'));
+            let statements = match write {
+                "!" => vec!["SAVEPOINT s", ONE, "ROLLBACK TO s"],
+                _ if write.starts_with('-') => {
+                    vec!["SAVEPOINT s", &update, "ROLLBACK TO s", "RELEASE s"]
+                }
+                _ => vec![update.as_str()],
+            };
+            for sql in statements {
+                counts.extend(cluster.run(&mut session, sql).trim_end().strip_prefix("UPDATE "));
+            }
+        }
+        assert_eq!(cluster.run(&mut session, "COMMIT"), "COMMIT\n", "{writes}");
+        counts
+    };
+    for _ in 0..2 {
+        assert_eq!(send("3 -0 5 ! -4 7 2 -6"), "3054726");
+    }
+    assert_eq!(send("3 5 7 2"), "3572");
+}

@@ -1,0 +1,88 @@
+//! The row counts that a client has received under a write id, which its retry receives again.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// Number of runs after which no further statement is recorded. The catalog keeps them for a day.
+const RUNS_MAX: usize = 256;
+
+/// The row counts of the writing statements of a transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReportedCounts {
+    /// The first statements that commit, as runs of a count and the number of statements that had it.
+    runs: Arc<[(u64, u64)]>,
+    /// Hash and count of statements after a savepoint. An undone one has no position, and a retry may send it or not.
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    pub undoable: Arc<[(u64, u64)]>,
+}
+
+impl ReportedCounts {
+    /// Returns true if no statement is recorded.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes() == 0
+    }
+
+    /// Returns the number of statements that have a position.
+    #[must_use]
+    pub fn len(&self) -> u64 {
+        self.runs.iter().map(|(_, statements)| statements).sum()
+    }
+
+    /// Returns the count of the statement at a position.
+    #[must_use]
+    pub fn get(&self, mut position: u64) -> Option<u64> {
+        for &(count, statements) in self.runs.iter() {
+            match position.checked_sub(statements) {
+                Some(later) => position = later,
+                None => return Some(count),
+            }
+        }
+        None
+    }
+
+    /// Returns the count of the statement with this hash, which follows `position` others that are not undone.
+    #[must_use]
+    pub fn find(&self, hash: u64, position: u64) -> Option<u64> {
+        let undoable = self.undoable.iter().find(|(own, _)| *own == hash);
+        undoable.map(|(_, count)| *count).or_else(|| self.get(position))
+    }
+
+    /// Records the next statement, unless there are too many runs.
+    pub fn push(&mut self, count: u64) {
+        if self.runs.len() == RUNS_MAX {
+            return;
+        }
+        match Arc::make_mut(&mut self.runs) {
+            [.., (last, statements)] if *last == count => *statements += 1,
+            runs => self.runs = runs.iter().copied().chain([(count, 1)]).collect(),
+        }
+    }
+
+    /// Returns the size of the counts, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&*self.runs) + size_of_val(&*self.undoable)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn each_recorded_statement_has_its_own_count(all in prop::collection::vec(0..3_u64, 0..600)) {
+            let mut counts = ReportedCounts::default();
+            all.iter().for_each(|count| counts.push(*count));
+            let kept: Vec<u64> = (0..).map_while(|position| counts.get(position)).collect();
+            prop_assert_eq!(kept.len() as u64, counts.len());
+            prop_assert!(all.starts_with(&kept));
+            prop_assert_eq!(kept.chunk_by(u64::eq).count(), all.chunk_by(u64::eq).count().min(RUNS_MAX));
+            prop_assert!(kept == all || counts.runs.len() == RUNS_MAX);
+        }
+    }
+}
