@@ -2,8 +2,16 @@
 # Functions of test.sh and check.sh: steps that are timed, and the installation of missing programs.
 
 target=${CARGO_TARGET_DIR:-$PWD/target}
-# CI starts from a clean clone, where incremental compilation only costs time, and nobody reads its backtraces in a debugger.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+if [ -n "${CI:-}" ]; then
+    # CI starts from a clean clone, where incremental compilation only costs time, and nobody reads its backtraces in a debugger.
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    # Unoptimized code spends half its time in calls of tiny functions. These passes of LLVM inline them within a unit, for
+    # much less than `opt-level = 1` costs. A profile of Cargo cannot hold them, and a release must not get them.
+    # Without the limit on the callee's stack, frames grow threefold, and the deepest statements overflow their threads.
+    export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+    export CARGO_BUILD_RUSTFLAGS="-Cpasses=cgscc(inline,function(sroa,early-cse,simplifycfg)) \
+        -Cllvm-args=-inline-threshold=25 -Cllvm-args=-inline-max-stacksize=128"
+fi
 
 step_times=''
 trap 'printf "\n== times\n%s%5d s  in all\n" "$step_times" $SECONDS' EXIT
