@@ -54,10 +54,25 @@ check_features() {
     done
 }
 
+# Runs clippy and rustdoc, only while a core is idle. Cargo locks a target directory, so they have their own.
+lint_rust() {
+    local idle_cargo=(env CARGO_TARGET_DIR="$target/lint" RUSTDOCFLAGS='-D warnings' chrt --idle 0 cargo --quiet)
+    "${idle_cargo[@]}" clippy --workspace --all-targets -- -D warnings &&
+        "${idle_cargo[@]}" doc --workspace --lib --bins --no-deps --document-private-items
+}
+
+# Runs `lint_rust` beside the tests, and prints its findings last. The pipe carries nothing, but makes one job of both,
+# which Ctrl-C ends and which fails if either does.
+test_and_lint_rust() {
+    local findings=$target/check-lints.log outcome=0
+    mkdir -p "$target"
+    lint_rust >"$findings" 2>&1 | scripts/test.sh "$@" || outcome=$?
+    cat "$findings"
+    return $outcome
+}
+
 step cargo fmt --all --check
 step check_python
 step scripts/console.sh lint
 step check_features
-step cargo clippy --workspace --all-targets -- -D warnings
-RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --lib --bins --no-deps --document-private-items
-step scripts/test.sh "$@"
+step test_and_lint_rust "$@"
