@@ -56,9 +56,9 @@ check_features() {
 
 # Runs clippy and rustdoc, only while a core is idle. Cargo locks a target directory, so they have their own.
 lint_rust() {
-    local idle_cargo=(env CARGO_TARGET_DIR="$target/lint" RUSTDOCFLAGS='-D warnings' chrt --idle 0 cargo --quiet)
-    "${idle_cargo[@]}" clippy --workspace --all-targets -- -D warnings &&
-        "${idle_cargo[@]}" doc --workspace --lib --bins --no-deps --document-private-items
+    local idle_cargo=(env CARGO_TARGET_DIR="$target/lint" RUSTDOCFLAGS='-D warnings' chrt --idle 0 cargo)
+    "${idle_cargo[@]}" clippy --quiet --workspace --all-targets -- -D warnings &&
+        "${idle_cargo[@]}" doc --quiet --workspace --lib --bins --no-deps --document-private-items
 }
 
 # Runs `lint_rust` beside the tests, and prints its findings last. The pipe carries nothing, but makes one job of both,
