@@ -13,7 +13,8 @@ const RUNS_MAX: usize = 256;
 pub struct ReportedCounts {
     /// The first statements that commit, as runs of a count and the number of statements that had it.
     runs: Arc<[(u64, u64)]>,
-    /// Hash and count of statements after a savepoint. An undone one has no position, and a retry may send it or not.
+    /// Hashes and counts, in the order of the hashes, for statements that were undone and so have no position. They
+    /// take precedence over `runs`, so they include each statement that commits and that a retry could mistake for one of them.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub undoable: Arc<[(u64, u64)]>,
 }
@@ -23,12 +24,6 @@ impl ReportedCounts {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes() == 0
-    }
-
-    /// Returns the number of statements that have a position.
-    #[must_use]
-    pub fn len(&self) -> u64 {
-        self.runs.iter().map(|(_, statements)| statements).sum()
     }
 
     /// Returns the count of the statement at a position.
@@ -43,11 +38,11 @@ impl ReportedCounts {
         None
     }
 
-    /// Returns the count of the statement with this hash, which follows `position` others that are not undone.
+    /// Returns the count of a statement by the first of its hashes that is known, or else by its position.
     #[must_use]
-    pub fn find(&self, hash: u64, position: u64) -> Option<u64> {
-        let undoable = self.undoable.iter().find(|(own, _)| *own == hash);
-        undoable.map(|(_, count)| *count).or_else(|| self.get(position))
+    pub fn find(&self, hashes: [u64; 2], position: u64) -> Option<u64> {
+        let search = |hash| self.undoable.binary_search_by_key(hash, |(own, _)| *own).ok();
+        hashes.iter().find_map(search).map(|at| self.undoable[at].1).or_else(|| self.get(position))
     }
 
     /// Records the next statement, unless there are too many runs.
@@ -79,7 +74,6 @@ mod tests {
             let mut counts = ReportedCounts::default();
             all.iter().for_each(|count| counts.push(*count));
             let kept: Vec<u64> = (0..).map_while(|position| counts.get(position)).collect();
-            prop_assert_eq!(kept.len() as u64, counts.len());
             prop_assert!(all.starts_with(&kept));
             prop_assert_eq!(kept.chunk_by(u64::eq).count(), all.chunk_by(u64::eq).count().min(RUNS_MAX));
             prop_assert!(kept == all || counts.runs.len() == RUNS_MAX);

@@ -14,10 +14,7 @@
 
 mod lent_writer;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use chrono::{DateTime, Utc};
 use hypertide_distributed::{SnapshotLease, SnapshotLeases, TableUses};
@@ -32,12 +29,11 @@ use lent_writer::ReturnedWriter;
 pub(crate) use lent_writer::{LentWriter, WriterSlot};
 
 use super::{
-    foreign_keys::ConstraintModes, notifications::PendingSignals, write_id::IdentifiedWrites,
+    foreign_keys::ConstraintModes,
+    notifications::PendingSignals,
+    write_id::{IdentifiedWrites, WriteHistory},
 };
 use crate::Engine;
-
-/// Number of writes after savepoints whose row counts a write id keeps.
-const UNDOABLE_COUNTS_MAX: usize = 256;
 
 /// The transaction block of a session; by default none is open.
 #[derive(Debug, Default)]
@@ -51,8 +47,8 @@ pub struct TransactionBlock {
     slot: Weak<WriterSlot>,
     /// Writing statements of the block, if it has a write id.
     pub identified: Option<IdentifiedWrites>,
-    /// Row counts of those after a savepoint, by their hashes. They outlast ROLLBACK TO.
-    undoable_counts: BTreeMap<u64, u64>,
+    /// Their row counts, and those of the writes that were undone.
+    history: WriteHistory,
     /// Hash of its TRUNCATE and DROP statements under a write id. It identifies the block if that writes no rows.
     pub(crate) removal: Option<u128>,
     /// Catalog image that all statements read, fixed by the first; only in REPEATABLE READ.
@@ -212,30 +208,16 @@ impl TransactionBlock {
 
     /// Keeps the writes under a write id, the last of which has reported `rows`.
     pub(super) fn keep_identified(&mut self, writes: IdentifiedWrites, rows: u64) {
-        let (hash, counts) = (writes.short_hash(), &mut self.undoable_counts);
-        // A statement that runs again after its undo must not keep the earlier count.
-        if (!self.savepoints.is_empty() && counts.len() < UNDOABLE_COUNTS_MAX)
-            || counts.contains_key(&hash)
-        {
-            counts.insert(hash, rows);
-        }
+        writes.record_in(&mut self.history, rows);
         self.identified = Some(writes);
     }
 
     /// Ends the block.
     pub(crate) fn end(&mut self) -> Ended {
-        let Self {
-            state,
-            writer,
-            mut identified,
-            undoable_counts,
-            removal,
-            ddl,
-            mut rewritten,
-            ..
-        } = std::mem::take(self);
+        let Self { state, writer, mut identified, history, removal, ddl, mut rewritten, .. } =
+            std::mem::take(self);
         if let Some(writes) = &mut identified {
-            writes.counts.undoable = undoable_counts.into_iter().collect();
+            writes.add_undone_counts(history);
         }
         let removal = removal.filter(|_| writer.is_none());
         let identified = identified.or(removal.map(IdentifiedWrites::of_removal));

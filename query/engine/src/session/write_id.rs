@@ -12,10 +12,14 @@
 //! A transaction that truncates or drops tables, but writes no rows, leaves the id to the next write. It commits under an id
 //! that is derived from that one and from all such statements since the SET.
 
+mod undone_counts;
+
 use hypertide_meta::catalog::{Catalog, Reject, ReportedCounts, Write};
 use hypertide_proto::{ids::WriteId, version::ClusterVersion};
 use hypertide_runtime::Error;
 use hypertide_write::writer::{Committed, WriteTag, Writer};
+use undone_counts::ReportedWrite;
+pub(super) use undone_counts::WriteHistory;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::Session;
@@ -29,12 +33,16 @@ pub struct IdentifiedWrites {
     pub id: WriteId,
     /// Hash of the statements so far; `None` before the first.
     hash: Option<u128>,
+    /// Hash of the last statement alone.
+    content: u64,
     /// Hash of their targets; `None` before the first.
     targets: Option<u128>,
     /// Sum of the row counts that the client received.
     reported_rows: u64,
     /// The counts one by one.
-    pub(super) counts: ReportedCounts,
+    counts: ReportedCounts,
+    /// Number of these counts, including those that are not kept.
+    reports: usize,
     /// True if a statement returns rows, which only the attempt that commits may do.
     pub(crate) returns_rows: bool,
     /// The commit that this transaction repeats.
@@ -51,9 +59,11 @@ impl IdentifiedWrites {
         Self {
             id,
             hash: None,
+            content: 0,
             targets: None,
             reported_rows: 0,
             counts: ReportedCounts::default(),
+            reports: 0,
             returns_rows: false,
             earlier: None,
         }
@@ -61,7 +71,9 @@ impl IdentifiedWrites {
 
     /// Adds a statement with this hash of its text and data.
     pub(crate) fn with_statement(self, hash: u128) -> Self {
-        Self { hash: Some(chain_hashes(self.hash, hash)), ..self }
+        // The other half than in `place`, which would be equal for the first statement.
+        let content = (hash >> 64) as u64;
+        Self { hash: Some(chain_hashes(self.hash, hash)), content, ..self }
     }
 
     /// Adds a table that a statement changes. Ids would differ in a retry that creates the table again.
@@ -96,17 +108,30 @@ impl IdentifiedWrites {
     }
 
     /// Returns a hash of the last statement and those before it.
-    pub(super) fn short_hash(&self) -> u64 {
+    fn place(&self) -> u64 {
         self.hash.expect("a statement adds its hash before it ends") as u64
     }
 
     /// Notes the row count of the last statement. Returns the one to report, which is that of the first attempt if it is known.
     pub(super) fn report(&mut self, rows: u64) -> u64 {
-        let find = |earlier: &Write| earlier.counts.find(self.short_hash(), self.counts.len());
+        let hashes = [self.place(), self.content];
+        let find = |earlier: &Write| earlier.counts.find(hashes, self.reports as u64);
         let rows = self.earlier.as_ref().and_then(find).unwrap_or(rows);
         self.reported_rows += rows;
         self.counts.push(rows);
+        self.reports += 1;
         rows
+    }
+
+    /// Adds the last statement, which has reported `rows`, to the history of its block.
+    pub(super) fn record_in(&self, history: &mut WriteHistory, rows: u64) {
+        let write = ReportedWrite { content: self.content, place: self.place(), rows };
+        history.record(self.reports - 1, write);
+    }
+
+    /// Adds the counts of the writes that the block has undone, before it commits.
+    pub(super) fn add_undone_counts(&mut self, history: WriteHistory) {
+        self.counts.undoable = history.into_undone_counts(self.reports);
     }
 
     /// Guesses the row count of a repeated statement, in case the commit has not stored it. The catalog then knows only the rows of the

@@ -184,32 +184,74 @@ fn the_retry_of_a_block_reports_the_first_count_of_each_statement() {
     assert_eq!(stored(&cluster), [11]);
 }
 
-#[test]
-fn undone_and_failed_writes_shift_no_count_of_a_retry() {
+/// Starts a cluster whose table `t` has the numbers from 1 to 9.
+fn start_with_digits() -> (Cluster, Session) {
     let (cluster, mut session) = start("i int PRIMARY KEY");
     cluster.run(&mut session, "INSERT INTO t SELECT generate_series(1, 9)");
-    // Sends a block in which `n` updates so many rows and `-n` undoes that. `!` is an INSERT that fails at first, and is undone.
-    let mut send = |writes: &str| {
-        batch(&cluster, &mut session, &["BEGIN", FIRST_ID]);
-        let mut counts = String::new();
-        for write in writes.split(' ') {
-            let update = format!("UPDATE t SET i = i WHERE i <= {}", write.trim_start_matches('-'));
-            let statements = match write {
-                "!" => vec!["SAVEPOINT s", ONE, "ROLLBACK TO s"],
-                _ if write.starts_with('-') => {
-                    vec!["SAVEPOINT s", &update, "ROLLBACK TO s", "RELEASE s"]
-                }
-                _ => vec![update.as_str()],
-            };
-            for sql in statements {
-                counts.extend(cluster.run(&mut session, sql).trim_end().strip_prefix("UPDATE "));
-            }
-        }
-        assert_eq!(cluster.run(&mut session, "COMMIT"), "COMMIT\n", "{writes}");
-        counts
-    };
-    for _ in 0..2 {
-        assert_eq!(send("3 -0 5 ! -4 7 2 -6"), "3054726");
+    (cluster, session)
+}
+
+/// Commits a block under `FIRST_ID`, and returns the row counts of its writes as digits. In `steps`, a number updates the
+/// rows up to it, and with `-` deletes that row. `(` sets a savepoint, `)` returns to it, and `;` releases it. `!` inserts a duplicate.
+fn send_block((cluster, session): &mut (Cluster, Session), steps: &str) -> String {
+    batch(cluster, session, &["BEGIN", FIRST_ID]);
+    let mut counts = String::new();
+    for step in steps.split_whitespace() {
+        let sql = match (step, step.strip_prefix('-')) {
+            ("(", _) => "SAVEPOINT s",
+            (")", _) => "ROLLBACK TO s",
+            (";", _) => "RELEASE s",
+            ("!", _) => ONE,
+            (_, Some(row)) => &format!("DELETE FROM t WHERE i = {row}"),
+            (_, None) => &format!("UPDATE t SET i = i WHERE i <= {step}"),
+        };
+        let answer = cluster.run(session, sql);
+        counts.extend(
+            ["UPDATE ", "DELETE "]
+                .map(|tag| answer.trim_end().strip_prefix(tag))
+                .into_iter()
+                .flatten(),
+        );
     }
-    assert_eq!(send("3 5 7 2"), "3572");
+    assert_eq!(cluster.run(session, "COMMIT"), "COMMIT\n", "{steps}");
+    counts
+}
+
+#[test]
+fn undone_and_failed_writes_shift_no_count_of_a_retry() {
+    let mut client = start_with_digits();
+    for _ in 0..2 {
+        assert_eq!(send_block(&mut client, "3 ( 0 ) ; 5 ( ! ) ( 4 ) ; 7 2 ( 6 ) ;"), "3054726");
+    }
+    assert_eq!(send_block(&mut client, "3 5 7 2"), "3572");
+}
+
+#[test]
+fn an_undone_write_keeps_its_count_if_a_retry_leaves_out_another() {
+    let mut client = start_with_digits();
+    assert_eq!(send_block(&mut client, "1 ( 2 3 ( 5 ) 6 ; ) 4"), "123564");
+    assert_eq!(send_block(&mut client, "1 ( 3 ( 5 ) 6 ; ) 4"), "13564");
+    assert_eq!(send_block(&mut client, "1 ( 6 ) 4"), "164");
+}
+
+#[test]
+fn writes_with_one_text_keep_their_different_counts() {
+    let mut client = start_with_digits();
+    for _ in 0..2 {
+        assert_eq!(
+            send_block(&mut client, "9 ( -1 9 -2 9 ) -3 ( 9 -4 9 ; -5 -6 9"),
+            "918171817115"
+        );
+    }
+    assert_eq!(send_block(&mut client, "9 -3 9 -4 9 -5 -6 9"), "91817115");
+    assert_eq!(stored(&client.0), [1, 2, 7, 8, 9]);
+}
+
+#[test]
+fn an_undone_write_keeps_its_count_after_many_savepoints() {
+    let mut client = start_with_digits();
+    let steps = "( 0 ; ".repeat(260) + "( 2 ) 3";
+    for _ in 0..2 {
+        assert_eq!(send_block(&mut client, &steps), "0".repeat(260) + "23");
+    }
 }
