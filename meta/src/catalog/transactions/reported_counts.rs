@@ -68,6 +68,15 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn stored_counts_are_found_by_either_hash_before_the_position() {
+        let stored = r#"{"runs":[[3,1]],"undoable":[[7,5],[9,2]]}"#;
+        let counts: ReportedCounts = serde_json::from_str(stored).expect("the stored form");
+        let found = [[7, 9], [8, 9], [8, 6]].map(|hashes| counts.find(hashes, 0));
+        assert_eq!(found, [Some(5), Some(2), Some(3)]);
+        assert_eq!(counts.find([8, 6], 1), None);
+    }
+
     proptest! {
         #[test]
         fn each_recorded_statement_has_its_own_count(all in prop::collection::vec(0..3_u64, 0..600)) {
