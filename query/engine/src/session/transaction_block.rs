@@ -47,7 +47,7 @@ pub struct TransactionBlock {
     slot: Weak<WriterSlot>,
     /// Writing statements of the block, if it has a write id.
     pub identified: Option<IdentifiedWrites>,
-    /// Their row counts, and those of the writes that were undone.
+    /// Row counts of the writes under a write id, including the undone ones.
     history: WriteHistory,
     /// Hash of its TRUNCATE and DROP statements under a write id. It identifies the block if that writes no rows.
     pub(crate) removal: Option<u128>,

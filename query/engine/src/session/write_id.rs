@@ -71,7 +71,7 @@ impl IdentifiedWrites {
 
     /// Adds a statement with this hash of its text and data.
     pub(crate) fn with_statement(self, hash: u128) -> Self {
-        // The other half than in `place`, which would be equal for the first statement.
+        // `place` takes the low half. For the first statement both come from this hash, and they must differ.
         let content = (hash >> 64) as u64;
         Self { hash: Some(chain_hashes(self.hash, hash)), content, ..self }
     }

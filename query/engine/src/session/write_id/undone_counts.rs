@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Number of hashes over which a commit stores none. Their record then stays far below the size of a message.
-const HASHES_MAX: usize = 65_536;
+/// Greatest number of hashes that a commit stores. Each takes 16 bytes of the catalog, for as long as the write id.
+const HASHES_MAX: usize = 4096;
 
 /// A writing statement that has reported its row count.
 #[derive(Clone, Copy, Debug)]
@@ -45,13 +45,21 @@ impl WriteHistory {
     /// Returns the hashes and counts that a commit of `committed` writes stores, in the order of the hashes.
     pub(super) fn into_undone_counts(mut self, committed: usize) -> Arc<[(u64, u64)]> {
         self.undo_from(committed);
-        let Self { standing, undone_by_content: mut counts, undone_by_place: mut by_place } = self;
-        let namesakes = standing.into_iter().filter(|write| counts.contains_key(&write.content));
-        by_place.extend(namesakes.map(|write| (write.place, write)));
-        by_place.retain(|_, write| counts[&write.content] != write.rows);
-        counts.extend(by_place.into_iter().map(|(place, write)| (place, write.rows)));
-        // With only some of them, a write that commits could get the count of an undone one.
-        if counts.len() > HASHES_MAX { Arc::default() } else { counts.into_iter().collect() }
+        let Self { standing, undone_by_content: by_content, undone_by_place: mut by_place } = self;
+        for write in &standing {
+            by_place.remove(&write.place);
+        }
+        let differs = |write: &&ReportedWrite| {
+            by_content.get(&write.content).is_some_and(|rows| *rows != write.rows)
+        };
+        let entry = |write: &ReportedWrite| (write.place, write.rows);
+        let mut counts = by_content.clone();
+        counts.extend(by_place.values().chain(&standing).filter(differs).map(entry));
+        if counts.len() <= HASHES_MAX {
+            return counts.into_iter().collect();
+        }
+        // A content without all its exceptions could mislead a write that commits. A place cannot.
+        by_place.values().take(HASHES_MAX).map(entry).collect()
     }
 }
 
@@ -60,13 +68,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_stores_all_undone_counts_or_none() {
-        for (undone, stored) in [(0, 0), (HASHES_MAX, HASHES_MAX), (HASHES_MAX + 1, 0)] {
+    fn a_commit_stores_a_limited_number_of_counts() {
+        for undone in [0, HASHES_MAX, HASHES_MAX + 1] {
             let mut history = WriteHistory::default();
             for content in 0..=undone as u64 {
                 history.record(0, ReportedWrite { content, place: !content, rows: 1 });
             }
-            assert_eq!(history.into_undone_counts(1).len(), stored);
+            assert_eq!(history.into_undone_counts(1).len(), undone.min(HASHES_MAX));
         }
+    }
+
+    #[test]
+    fn many_commits_of_an_undone_content_leave_the_undone_places() {
+        let mut history = WriteHistory::default();
+        history.record(0, ReportedWrite { content: 0, place: 1, rows: 7 });
+        history.record(1, ReportedWrite { content: 0, place: u64::MAX, rows: 8 });
+        for (position, place) in (1..).take(HASHES_MAX).enumerate() {
+            history.record(position, ReportedWrite { content: 0, place, rows: 9 });
+        }
+        assert_eq!(*history.into_undone_counts(HASHES_MAX), [(u64::MAX, 8)]);
     }
 }
