@@ -41,8 +41,11 @@ impl ReportedCounts {
     /// Returns the count of a statement by the first of its hashes that is known, or else by its position.
     #[must_use]
     pub fn find(&self, hashes: [u64; 2], position: u64) -> Option<u64> {
-        let search = |hash| self.undoable.binary_search_by_key(hash, |(own, _)| *own).ok();
-        hashes.iter().find_map(search).map(|at| self.undoable[at].1).or_else(|| self.get(position))
+        let search = |hash| {
+            let at = self.undoable.binary_search_by_key(hash, |(own, _)| *own).ok()?;
+            self.undoable.get(at).map(|(_, count)| *count)
+        };
+        hashes.iter().find_map(search).or_else(|| self.get(position))
     }
 
     /// Records the next statement, unless there are too many runs.
