@@ -108,8 +108,10 @@ pub(super) fn tested_rows<'a>(
     statement: &StatementContext,
 ) -> Result<Option<TestedRows>> {
     let divided = statement.pushdown.then(|| divide_conditions(table, conditions)).flatten();
-    let Some((terms, tests)) = divided else { return Ok(None) };
-    Ok(Some(TestedRows { scanned: table.rows(&terms, statement)?, tests }))
+    let Some((mut filters, tests)) = divided else { return Ok(None) };
+    // These may imply further terms.
+    filters.extend(tests.iter().map(ExpressionTest::to_condition));
+    Ok(Some(TestedRows { scanned: table.rows(&filters, statement)?, tests }))
 }
 
 /// Returns the conditions that a scan tests, and the others; `None` if one of them needs a plan of its own.

@@ -4,11 +4,12 @@
 //! comparing integers. An unsupported expression excludes nothing: pruning may keep too many chunks, but must never
 //! lose a row.
 
+mod time_bounds;
 mod uuid_times;
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
-    common::{ScalarValue, tree_node::TreeNode as _},
+    common::ScalarValue,
     logical_expr::{BinaryExpr, Expr, Operator, expr::InList},
 };
 use hypertide_distributed::scalar::value_of;
@@ -16,7 +17,7 @@ use hypertide_meta::catalog::{Rule, Table, TableKind};
 use hypertide_proto::{
     partition::{HashKey, hash},
     predicate::{Predicate, Term, Test, Value},
-    schema::{ColumnType, UTC},
+    schema::{Column, ColumnType, UTC},
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::{
@@ -24,7 +25,8 @@ use hypertide_sql::{
     pg_types::{numeric::Numeric, text_output::TextStyle, uuid_v7::MILLISECOND_MICROS},
 };
 
-const DAY_NANOS: i128 = 86_400_000_000_000;
+pub(crate) use self::time_bounds::{followed_column, implied_terms};
+
 /// Greatest number of days in a month.
 const MONTH_DAYS_MAX: i128 = 31;
 /// Greatest offset of a zone such as `UTC+167`, with summer time, in days.
@@ -144,16 +146,22 @@ fn overlapping<'a>(
 
 /// Converts the filters, all of which must hold, into a condition on the table's chunks.
 pub fn condition(table: &Table, filters: &[Expr]) -> Condition {
-    let scope = Scope { table };
-    filters.iter().fold(Condition::Always, |all, filter| all.and(scope.condition(filter)))
+    let dimension = table.hypertable().and_then(|own| own.dimensions.first());
+    Scope { table, time: dimension.and_then(|own| table.columns.column(&own.column)) }.all(filters)
 }
 
 /// The table that the filters' columns belong to.
 struct Scope<'a> {
     table: &'a Table,
+    /// The column that counts as the first dimension.
+    time: Option<&'a Column>,
 }
 
 impl Scope<'_> {
+    fn all<'e>(&self, filters: impl IntoIterator<Item = &'e Expr>) -> Condition {
+        filters.into_iter().fold(Condition::Always, |all, filter| all.and(self.condition(filter)))
+    }
+
     fn condition(&self, filter: &Expr) -> Condition {
         let never = || Condition::Any(Vec::new());
         match filter {
@@ -263,13 +271,11 @@ impl Scope<'_> {
 
     /// Converts a comparison with the time column, or with a value that follows it.
     fn on_time(&self, expr: &Expr, op: Operator, value: &ScalarValue) -> Option<Condition> {
-        let TableKind::Hypertable(hypertable) = &self.table.kind else { return None };
-        let time = hypertable.dimensions.first()?;
-        let column_type = self.table.columns.column(&time.column)?.column_type;
-        let rounded = rounded(expr)?;
-        if rounded.column != time.column {
+        let (time, rounded) = (self.time?, rounded(expr)?);
+        if rounded.column != time.name {
             return None;
         }
+        let column_type = time.column_type;
         if column_type == ColumnType::Uuid && matches!(expr, Expr::Column(_)) {
             let range = uuid_times::matching_times(op, value.try_as_str()??)?;
             return Some(Condition::Within { dimension: 0, ranges: vec![range] });
@@ -462,7 +468,10 @@ impl Point {
             ScalarValue::TimestampMillisecond(Some(value), _) => nanos(*value, 1_000_000),
             ScalarValue::TimestampMicrosecond(Some(value), _) => nanos(*value, 1000),
             ScalarValue::TimestampNanosecond(Some(value), _) => nanos(*value, 1),
-            ScalarValue::Date32(Some(value)) => nanos(i64::from(*value), DAY_NANOS),
+            // A date beyond the axis, such as infinity, would leave no range for the infinite times at its ends.
+            ScalarValue::Date32(Some(value)) => {
+                nanos(i64::from(*value).checked_mul(DAY_MICROS)?, 1000)
+            }
             _ => None,
         }
     }
@@ -516,23 +525,6 @@ pub(crate) fn predicate(table: &Table, filters: &[Expr]) -> Predicate {
         collect(table, filter, &mut predicate.terms);
     }
     predicate
-}
-
-/// Returns the bounds of the time column that follow from filters on functions of it, such as `time::date = '2025-01-15'`.
-pub(crate) fn implied_terms(table: &Table, filters: &[Expr]) -> Vec<Term> {
-    let time =
-        table.hypertable().and_then(|own| table.columns.column(&own.dimensions.first()?.column));
-    let is_timestamp =
-        |column_type: ColumnType| matches!(column_type.to_arrow(), DataType::Timestamp(..));
-    let Some(time) = time.filter(|time| is_timestamp(time.column_type)) else { return Vec::new() };
-    let has_call =
-        |filter: &&Expr| filter.exists(|part| Ok(kernel_call(part).is_some())).unwrap_or(false);
-    let computed: Vec<Expr> = filters.iter().filter(has_call).cloned().collect();
-    let span = condition(table, &computed).time_span().unwrap_or(TimeRange::ALL);
-    // The ends of the axis also stand for the infinite times.
-    let start = (span.start() > i64::MIN).then(|| Test::GtEq(Value::Int(span.start().into())));
-    let end = (span.end() < i64::MAX).then(|| Test::Lt(Value::Int(span.end().into())));
-    start.into_iter().chain(end).map(|test| Term { column: time.name.clone(), test }).collect()
 }
 
 fn collect(table: &Table, filter: &Expr, terms: &mut Vec<Term>) {

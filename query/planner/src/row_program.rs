@@ -17,6 +17,7 @@
 
 mod compiler;
 mod condition_moves;
+mod exists_keys;
 mod final_calls;
 mod fit_forms;
 mod join_tree;

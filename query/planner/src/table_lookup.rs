@@ -5,6 +5,7 @@
 
 mod buffered_rows;
 mod open_keys;
+mod time_keys;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,8 +39,11 @@ use hypertide_sql::{
 };
 use hypertide_storage::IndexLookup;
 
-use self::open_keys::{OpenKeys, with_nulls};
 pub(crate) use self::{buffered_rows::NEEDS_SENT_ROWS, open_keys::is_open};
+use self::{
+    open_keys::{OpenKeys, with_nulls},
+    time_keys::TimeKey,
+};
 use super::{
     context::QueryContext, filtered_scan::expression_test::is_for_all_statements,
     rules::indexed_key, stored_table::StoredTable,
@@ -60,6 +64,7 @@ pub struct TableLookup {
     /// The same for the order.
     order_index: Option<String>,
     key_order: Vec<KeyOrder>,
+    time_keys: Vec<TimeKey>,
     /// If set, only [`Self::with_values`] gives a lookup that can run.
     open_keys: Option<OpenKeys>,
     /// True if it belongs to a program, and finds the rows that its statement changes or locks.
@@ -101,6 +106,7 @@ impl TableLookup {
         if table.table().hypertable().is_some() || positions.is_empty() {
             return None;
         }
+        let (keys, time_keys) = TimeKey::find_all(keys, &table);
         let mut spec = ScanSpec::of(table.table(), Some(positions));
         let tested: BTreeSet<&str> =
             keys.iter().filter_map(|key| Some(key.try_as_col()?.name.as_str())).collect();
@@ -108,12 +114,12 @@ impl TableLookup {
             spec.columns.iter().filter(|own| tested.contains(own.name.as_str())).cloned().collect();
         spec.indexes =
             ScanIndex::all_of(&ctx.statement().snapshot.defining().catalog, table.table());
-        let open_keys = OpenKeys::new(positions, keys, order.as_ref());
+        let open_keys = OpenKeys::new(positions, &keys, order.as_ref());
         spec.order = order;
         let columns = Schema::new(spec.columns.iter().map(scanned_field).collect::<Vec<_>>());
         let columns = DFSchema::try_from(columns).ok()?;
         let (mut compiled, mut indexes) = (Vec::new(), Vec::new());
-        for key in keys {
+        for key in &keys {
             let physical = ctx.create_physical_expr(with_nulls(key)?, &columns).ok()?;
             indexes.push(match key.try_as_col() {
                 Some(column) => spec.index_on(&column.name).map(str::to_owned),
@@ -133,6 +139,7 @@ impl TableLookup {
             indexes,
             order_index,
             key_order: Vec::new(),
+            time_keys,
             open_keys,
             is_source: false,
         })
@@ -197,7 +204,7 @@ impl TableLookup {
     /// Returns the wanted rows. The source of a change or lock takes their reservation along. After an error, the caller must run a plan.
     pub(crate) async fn fetch(
         &self,
-        wanted: WantedRows,
+        mut wanted: WantedRows,
         is_source: bool,
         ctx: &QueryContext,
     ) -> Result<RecordBatch, Error> {
@@ -216,6 +223,7 @@ impl TableLookup {
         if wanted.first == Some(0) || wanted.tests.iter().any(is_never) {
             return Ok(none());
         }
+        self.add_time_bounds(&mut wanted);
         let used = self.list_used_indexes(&wanted);
         let rows = match self.match_buffered(&wanted, &statement.snapshot)? {
             None if is_empty => return Ok(none()),

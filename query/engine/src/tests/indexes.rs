@@ -3,6 +3,7 @@
 mod branches;
 mod open_keys;
 mod orders;
+mod time_keys;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

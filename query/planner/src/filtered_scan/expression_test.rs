@@ -13,7 +13,7 @@ use datafusion::{
     error::Result,
     logical_expr::{
         BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, Operator, ScalarFunctionArgs,
-        ScalarUDF, ScalarUDFImpl, Signature, Volatility, expr::InList, ident,
+        ScalarUDF, ScalarUDFImpl, Signature, Volatility, binary_expr, expr::InList, ident, lit,
     },
     physical_expr::{PhysicalExprRef, ScalarFunctionExpr, expressions},
     physical_plan::{
@@ -70,6 +70,15 @@ impl ExpressionTest {
         };
         let values = values.iter().map(|value| value.as_literal().filter(is_plain).cloned());
         Some(Self { operand, operator, values: values.collect::<Option<_>>()? })
+    }
+
+    /// Returns the test as a condition.
+    pub(super) fn to_condition(&self) -> Expr {
+        let (operand, mut values) = (self.operand.clone(), self.values.iter().cloned().map(lit));
+        match (values.len(), self.operator) {
+            (1, operator) => binary_expr(operand, operator, values.next().expect("it has one")),
+            _ => operand.in_list(values.collect(), false),
+        }
     }
 
     fn applied_to(&self, operand: PhysicalExprRef, rows: &Schema) -> Result<PhysicalExprRef> {

@@ -51,6 +51,8 @@ pub(super) struct ProgramCompiler<'a> {
     added_columns: u32,
     /// Number of lookups so far that read a table without an index or a limit.
     table_scans: u32,
+    /// The same with or without a limit.
+    pub(super) unindexed_lookups: u32,
     open: OpenSubprogram,
     pub(super) reads_tables: bool,
     pub(super) has_operators: bool,
@@ -100,6 +102,7 @@ impl<'a> ProgramCompiler<'a> {
             attempts_left: ATTEMPTS_MAX,
             added_columns: 0,
             table_scans: 0,
+            unindexed_lookups: 0,
             open: OpenSubprogram::default(),
             reads_tables: false,
             has_operators: false,
@@ -311,6 +314,7 @@ impl<'a> ProgramCompiler<'a> {
             }
             self.table_scans +=
                 u32::from(best.size == ExpectedRows::Unknown && best.limit.is_none());
+            self.unindexed_lookups += u32::from(best.size == ExpectedRows::Unknown);
             pipeline.columns.extend(best.columns);
             match best.limit {
                 Some(limit) => {

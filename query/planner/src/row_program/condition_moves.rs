@@ -147,8 +147,11 @@ pub(super) fn keep_extreme_row(relation: &mut Relation) {
     else {
         return;
     };
-    let reads_table = matches!(&own.input, Relation::Filter { input, .. } if matches!(**input, Relation::Table(_)));
-    if reads_table && plain_column(value).is_some() {
+    let rows = match &own.input {
+        Relation::Filter { input, .. } => input,
+        other => other,
+    };
+    if matches!(rows, Relation::Table(_)) && plain_column(value).is_some() {
         let key =
             SortKey { expression: value.clone(), descending: name == "max", nulls_first: false };
         let kind = ScalarKind::IsNotNull(Box::new(value.clone()));

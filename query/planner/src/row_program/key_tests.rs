@@ -11,6 +11,7 @@ use hypertide_sql::{
 
 use super::{
     compiler::{ColumnLayout, ProgramCompiler},
+    exists_keys::ExistsKeys,
     join_tree::is_volatile,
     steps::{Pipeline, ProgramRows, ProgramRun, TypedValue},
 };
@@ -39,6 +40,8 @@ pub(super) enum TestValues {
     /// An array, with the type of its elements.
     Elements(TypedValue),
     Subquery(Pipeline, PgType),
+    /// An execution may do without this test, so it does not replace its condition.
+    Guessed(ExistsKeys),
     /// A value of each earlier row. This test does not replace its condition.
     Joined(TypedValue),
     /// The same for the elements of an array.
@@ -84,6 +87,10 @@ impl KeyTest {
         match &self.values {
             TestValues::Fixed(test) => {
                 tests.push((self.key, test.clone()));
+                return Ok(());
+            }
+            TestValues::Guessed(values) => {
+                tests.extend(Box::pin(values.find(run)).await?.map(|test| (self.key, test)));
                 return Ok(());
             }
             TestValues::Prefix(kind, value) => {

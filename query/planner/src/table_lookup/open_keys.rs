@@ -53,13 +53,13 @@ impl OpenKeys {
 }
 
 impl TableLookup {
-    /// Returns true if an index serves a key, as one does that has any expression over the same columns.
+    /// Returns true if an index serves a key, as one does that has any expression over the same columns, or the time that it rounds.
     pub(crate) fn has_index_for(key: &Expr, table: &StoredTable, ctx: &QueryContext) -> bool {
         let columns = &table.table().columns;
         let read: BTreeSet<usize> =
             key.column_refs().into_iter().filter_map(|own| columns.position(&own.name)).collect();
         Self::new(table.clone(), &Vec::from_iter(read), std::slice::from_ref(key), None, ctx)
-            .is_some_and(|lookup| lookup.is_indexed(0))
+            .is_some_and(|lookup| lookup.is_indexed(0) || lookup.bounds_indexed_time(0))
     }
 
     /// Returns the lookup for one execution; `None` if this one serves all.
@@ -101,7 +101,7 @@ pub(super) fn with_nulls(key: &Expr) -> Option<Expr> {
 }
 
 /// Puts values in the places of the parameters, and NULL for those that have none.
-fn fill<'a>(
+pub(super) fn fill<'a>(
     key: &Expr,
     value_of: impl Fn(usize) -> Option<&'a ScalarValue>,
 ) -> Result<Expr, Error> {

@@ -63,6 +63,28 @@ const QUERIES: &[(&str, &str)] = &[
         "o.id FROM o JOIN c ON c.id = o.id WHERE c.id = # AND (customer IN (SELECT id FROM c) OR customer = 49)",
         "1|7",
     ),
+    (
+        "id FROM o WHERE EXISTS (SELECT 1 FROM c WHERE c.id = customer AND lower(mail) = # LIMIT 1) ORDER BY id",
+        "'m3'|'m9'|'m7'|'none'",
+    ),
+    (
+        "id FROM o WHERE total > 1 AND EXISTS (SELECT FROM c WHERE customer = c.id AND c.id IN (#, 2) AND price > total) ORDER BY id",
+        "3|99|2|7",
+    ),
+    (
+        "id FROM o WHERE EXISTS (SELECT FROM o p JOIN c ON c.id = p.customer WHERE p.id = # AND c.id = o.customer) ORDER BY id DESC LIMIT 3",
+        "1|7|50|2",
+    ),
+    (
+        "id FROM o WHERE id = 7 AND EXISTS (SELECT count(*) FROM c WHERE c.id = customer AND c.id = #)",
+        "1|49",
+    ),
+    (
+        "id FROM c WHERE EXISTS (SELECT FROM o WHERE customer = c.id AND o.id > #) ORDER BY id",
+        "0|1495|1470|1500",
+    ),
+    ("id FROM o WHERE id > (SELECT max(id) - # FROM o) ORDER BY id", "3|0|9"),
+    ("(SELECT min(customer) FROM o), (SELECT coalesce(max(id), 0) + # FROM o)", "1|2|3"),
     ("name FROM named WHERE number = #", "1|2|4|9"),
     (
         "id FROM c WHERE born IS NOT DISTINCT FROM date '2020-01-01' + nullif(#, 0) ORDER BY 1",
@@ -210,6 +232,10 @@ const CHANGES: &[(&str, &str)] = &[
         "1|2|7",
     ),
     ("UPDATE o SET total = total + 1 WHERE id = # OR customer = 7", "1|2|51"),
+    (
+        "UPDATE o SET total = total + 1 WHERE EXISTS (SELECT FROM c WHERE c.id = customer AND lower(mail) = #)",
+        "'m5'|'none'|'m6'",
+    ),
     ("DELETE FROM o WHERE id = #", "20|20|21"),
     ("DELETE FROM o WHERE customer = # AND id < 60 RETURNING id", "14|99|21"),
     (
@@ -225,6 +251,7 @@ const CHANGES: &[(&str, &str)] = &[
         "60|60|1500",
     ),
     ("UPDATE o SET total = 5 WHERE (# = 0 OR id = 70) AND id < 73", "1|2|0|3"),
+    ("INSERT INTO o SELECT max(id) + 1, # FROM o RETURNING id", "1|2|3"),
     ("SELECT mail FROM c WHERE id = # FOR UPDATE", "1|99|2"),
     ("INSERT INTO o SELECT id + 2000, id, 0, mail FROM c WHERE id = # RETURNING id", "5|6|5|99"),
     (

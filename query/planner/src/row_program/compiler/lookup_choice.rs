@@ -12,7 +12,8 @@ use super::{ColumnLayout, ExpectedRows, JoinChoice, ProgramCompiler, layout_of};
 use crate::{
     context::QueryContext,
     row_program::{
-        key_tests::{KeyTest, TestedTable},
+        exists_keys::{ExistsKeys, uncorrelated_rows},
+        key_tests::{KeyTest, TestValues, TestedTable},
         limited_join::JoinLimit,
         lookup_tests::{BranchedTests, LookupTests, TestCoverage},
         steps::{JoinSource, TypedValue},
@@ -66,7 +67,8 @@ impl ProgramCompiler<'_> {
                 false => tested.takes_open_keys = true,
             }
         }
-        let ChosenTests { mut keys, tests, remaining, paired_by } = chosen;
+        let guessed = self.guess_test(&mut chosen, &tested);
+        let ChosenTests { mut keys, mut tests, remaining, paired_by } = chosen;
         let limit = limit.filter(|limit| limit.fetch.is_some());
         let order = limit.and_then(|limit| scan_order(scan, table, limit, self.ctx));
         let has_scan_order = order.is_some();
@@ -96,12 +98,31 @@ impl ProgramCompiler<'_> {
         };
         let limit =
             limit.and_then(|own| Some(JoinLimit { counts: self.counts_of(own)?, spare_rows }));
+        tests.common.extend(guessed);
         self.reads_tables = true;
         let positions = scan.columns.iter().map(|(_, at)| read.range(..*at).count()).collect();
         let source = JoinSource::Stored(Box::new(lookup), tests);
         let mut choice = JoinChoice::new(source, positions, columns, &remaining);
         choice.step.paired_by = paired_by;
         Some(JoinChoice { size, limit, ..choice })
+    }
+
+    /// Returns a test by the [keys of an EXISTS](ExistsKeys), and adds its key, if nothing else narrows the first table of a join.
+    fn guess_test(&mut self, chosen: &mut ChosenTests, table: &TestedTable<'_>) -> Option<KeyTest> {
+        let ChosenTests { keys, tests, remaining, .. } = chosen;
+        (table.earlier.is_empty() && tests.branched.is_none()).then_some(())?;
+        let has_index = |key: &Expr| TableLookup::has_index_for(key, table.table, self.ctx);
+        let (key, rows, value) = remaining.iter().find_map(|condition| {
+            let (rows, pairs) = uncorrelated_rows(condition)?;
+            let (key, value) = pairs.into_iter().find_map(|[operand, value]| {
+                Some((self.key_of(operand, table).filter(has_index)?, value))
+            })?;
+            Some((key, rows, value.clone()))
+        })?;
+        (!keys.iter().any(has_index)).then_some(())?;
+        let values = TestValues::Guessed(ExistsKeys::new(self, rows, &value)?);
+        keys.push(key);
+        Some(KeyTest { key: keys.len() - 1, values, unless: None })
     }
 
     fn choose_tests(
@@ -160,10 +181,10 @@ impl ProgramCompiler<'_> {
 }
 
 fn expect_rows<'a>(tests: impl Iterator<Item = &'a KeyTest>, lookup: &TableLookup) -> ExpectedRows {
-    let indexed = tests.filter(|test| lookup.is_indexed(test.key));
-    let sizes = indexed.map(|test| match test.is_list() {
-        true => ExpectedRows::ListedKeys,
-        false => ExpectedRows::RangeOfKeys,
+    let sizes = tests.map(|test| match lookup.is_indexed(test.key) {
+        true if test.is_list() => ExpectedRows::ListedKeys,
+        false if !lookup.bounds_indexed_time(test.key) => ExpectedRows::Unknown,
+        _ => ExpectedRows::RangeOfKeys,
     });
     sizes.min().unwrap_or(ExpectedRows::Unknown)
 }
